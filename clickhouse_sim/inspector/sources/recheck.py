@@ -6,6 +6,7 @@ therefore read again, and is excused only if it is gone. Other changes, however 
 - A part is absent from the disk if it is registered both before and after the query that lacks it.
 - A part is unregistered if it is active both before and after a listing of the znodes that lacks it.
 - A replica has missed entries if its log_pointer is the same before and after a listing of the log that starts later.
+  Its is_lost is then read again, because cleanup sets that before it trims entries, which may have dropped parts.
 
 A replica that restarts, is created or dropped, or executes an ALTER cannot be compared that way. Its table is in
 `Snapshot.busy_tables`, and `LiveSource` takes another snapshot.
@@ -95,8 +96,12 @@ class _Recheck:
         path, log = f"{replica}/log_pointer", self._nodes.get(child_of(self._replicas[replica], "log"), Node())
         pointer = self._nodes.get(path, Node())
         is_trimmed = pointer.data and log.children and log.children[0] > f"log-{pointer.text:0>10}"
-        if is_trimmed and (await reader.get(path))[0] != pointer.data:
+        if not is_trimmed:
+            return
+        if (await reader.get(path))[0] != pointer.data:
             self.changed.add(path)
+        elif (lost := self._nodes.get(f"{replica}/is_lost")) and lost.text == "0":
+            lost.data, lost.stat = await reader.get(f"{replica}/is_lost")
 
     async def _read_parts(self, reader: Reader, replica: str) -> None:
         parts = self._nodes.get(f"{replica}/parts")

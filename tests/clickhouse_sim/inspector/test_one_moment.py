@@ -8,7 +8,8 @@ from itertools import count
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.sources.source import LiveSource
+from clickhouse_sim.inspector.sources.recheck import changed_znodes
+from clickhouse_sim.inspector.sources.source import LiveSource, RecordedSource
 from clickhouse_sim.inspector.sources.sql.source import SqlSource
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
 from replica.api.errors import ClickHouseError
@@ -146,3 +147,16 @@ async def test_a_restart_during_the_check_is_noticed_and_a_set_is_not(cluster):
 def test_an_export_lists_the_stat_of_the_log_before_the_parts(entry, created, is_lost):
     tree = Tree().stop("r2").put("log", pzxid=7).put("log/log-0000000000", entry, czxid=created)
     assert ("part-lost" in {found.kind for found in tree.check()}) == is_lost
+
+
+@pytest.mark.parametrize("is_marked", [True, False])
+def test_a_replica_that_is_marked_as_lost_during_the_check_waits_for_no_part(is_marked):
+    """The entries that were trimmed after its znodes were read may have dropped the part."""
+
+    def tree():
+        return Tree().stop("r2").queue("r2", get("all_1_1_0")).put("log/log-0000000005", get("all_0_0_0"))
+
+    snapshot, later = tree().snapshot(), tree().put("replicas/r2/is_lost", str(int(is_marked))).snapshot()
+    snapshot.changed = changed_znodes(snapshot, RecordedSource("later", later).read, list)
+    found = {each.kind for each in Diagnosis(snapshot).findings()}
+    assert ("replica-lost" in found, "part-lost" in found) == (is_marked, not is_marked)
