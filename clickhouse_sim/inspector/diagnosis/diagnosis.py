@@ -91,7 +91,10 @@ class Diagnosis:
         self.tables = decode_tables(snapshot)
         self.ddl_queues = decode_queues(snapshot)
         self.databases = decode_databases(snapshot)
-        explain_absences(snapshot, self.tables, [*self.ddl_queues, *self.databases])
+        outside = replace(snapshot, ddl_logs=[path for path in snapshot.other_logs if path in snapshot.nodes])
+        queues = [*self.ddl_queues, *decode_queues(outside)]
+        logs = [*queues, *self.databases, *(decode_databases(outside) if outside.ddl_logs else ())]
+        explain_absences(snapshot, self.tables, logs)
         self.rule = Rule(Inventory(snapshot, self.tables))
         self.waits = [Waits(table, stuck_after, self.rule) for table in self.tables]
         problems = [
@@ -105,13 +108,9 @@ class Diagnosis:
             for found in self._unregistered
             if found.kind == "replica-not-found"
         }
-        outside = replace(snapshot, ddl_logs=[path for path in snapshot.other_logs if path in snapshot.nodes])
-        queues = [*self.ddl_queues, *decode_queues(outside)]
-        unselected = decode_databases(outside) if outside.ddl_logs else []
-        logs = [*queues, *self.databases, *unselected]
         self.comparison = Comparison(snapshot, self.tables, not_found, logs, stuck_after)
         views = self.comparison.missing_views
-        self.rebuilds = rebuilds(snapshot, self.tables, self.databases, unselected, views, queues, stuck_after)
+        self.rebuilds = rebuilds(snapshot, self.tables, self.databases, views, queues, stuck_after)
         rejoins = {
             (missing.database.path, missing.replica.name): rebuild.of_database(missing).advice()
             for rebuild in self.rebuilds

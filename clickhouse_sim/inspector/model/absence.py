@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from clickhouse_sim.inspector.model.ddl import DdlLog, Task
+from clickhouse_sim.inspector.model.ddl import Database, DdlLog, Task
 from clickhouse_sim.inspector.model.failed_loads import mark_failed_loads
 from clickhouse_sim.inspector.model.hosts import Layout, macros, report_of, responding
 from clickhouse_sim.inspector.model.servers import without_definition
@@ -59,7 +59,21 @@ def explain_absences(snapshot: Snapshot, tables: list[Table], logs: list[DdlLog]
     absences = _Absences(snapshot, logs, placements, servers, inactive)
     for replica, endpoint in inactive.items():
         absences.explain(replica, endpoint)
+        if replica.report and replica.is_detached and not replica.absence:
+            replica.absence = _with_lost_database(replica, replica.report, logs)
     mark_failed_loads(snapshot, tables)
+
+
+def _with_lost_database(replica: Replica, report: ServerReport, logs: list[DdlLog]) -> Absence | None:
+    """Where a server lists no detached tables, a lost volume shows only by a Replicated database that is gone too."""
+    if "detached_tables" in report.rows or "databases" not in report.rows:
+        return None
+    for database in (log for log in logs if isinstance(log, Database)):
+        has_left = any(each.member is report and each.is_active is False for each in database.replicas)
+        if has_left and not database.definition_on(report):
+            evidence = f"The server of {replica.name} runs, but lacks the table and the database {database.name}."
+            return Absence("table-definition-missing", evidence)
+    return None
 
 
 def _link_unlisted_replicas(snapshot: Snapshot, placements: list[_Placement], servers: dict[_Endpoint, str]) -> None:

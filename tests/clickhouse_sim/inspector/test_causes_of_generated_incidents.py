@@ -87,4 +87,6 @@ def test_a_lost_database_shows_that_another_table_is_not_merely_detached(scope, 
     macros = [{"macro": "shard", "substitution": "s"}, {"macro": "replica", "substitution": "r2"}]
     second = {"replicas": [], "macros": macros, "databases": [definition] if has_database else []}
     snapshot.servers = [server_report("r1", first), server_report("r2", second)]
-    assert [rebuild.kind for rebuild in Diagnosis(snapshot).rebuilds] == [kind]
+    diagnosis = Diagnosis(snapshot)
+    assert [rebuild.kind for rebuild in diagnosis.rebuilds] == [kind]
+    assert [found.kind for found in diagnosis.findings() if found.table == "other.t"] == [kind]

@@ -225,6 +225,23 @@ def test_a_send_to_an_outdated_table_is_its_symptom():
 
 
 @on_model
+def test_a_view_with_another_uuid_on_each_server_is_rebuilt(site):
+    """The names of its inner tables differ."""
+    site.filled()
+    engine = "ENGINE = ReplicatedMergeTree('/v', '{replica}') ORDER BY k"
+    for number, name in enumerate(BOTH, 1):
+        view = f"v UUID '{uuid.UUID(int=number)}'"
+        site.sql(name, f"CREATE MATERIALIZED VIEW {view} {engine} AS SELECT k FROM t")
+    site.stop("r2")
+    site.lose_volume("r2")
+    site.sleep(70)
+    cure(site, "table-definition-missing")
+    site.insert("r2", 3)
+    site.settle()
+    assert_healthy(site, ["v"], [3])
+
+
+@on_model
 def test_the_inner_table_of_a_view_is_not_detached(site):
     for name in BOTH:
         start(site, name)

@@ -34,12 +34,11 @@ def rebuilds(
     snapshot: Snapshot,
     tables: list[Table],
     databases: list[Database],
-    unselected: list[Database],
     views: Sequence[MissingView],
     queues: Sequence[DdlQueue],
     stuck_after: float,
 ) -> list[Rebuild]:
-    """Return one for each server that lacks something. The `unselected` databases are only evidence."""
+    """Return one for each server that lacks something."""
     pending = _pending_names(queues)
     layout, reports, found = Layout(snapshot), responding(snapshot), []
     for report in reports:
@@ -49,7 +48,6 @@ def rebuilds(
         if not is_path(snapshot.scope):  # a path leaves out a database's tables, which must be rebuilt with it
             for database in databases:
                 search.add_database(database)
-        search.add_evidence(unselected)
         for table in tables:
             search.add_table(table)
         # While its old session lasts, the steps would cover only some of its tables.
@@ -110,30 +108,24 @@ class _Search:
         self._rebuild.views = {view.name: view for view in views}
 
     def add_database(self, database: Database) -> None:
-        self._add_failing_recovery(database)
-        if missing := self._missing(database):
-            self._rebuild.databases.append(missing)
-
-    def add_evidence(self, unselected: list[Database]) -> None:
-        self._rebuild.lacks_other_database = any(map(self._missing, unselected))
-
-    def _missing(self, database: Database) -> MissingDatabase | None:
-        """Return the database if the server lacks it, and an active replica elsewhere has its definition."""
+        """Record the database if the server lacks it, and an active replica elsewhere has its definition."""
         report = self._report
+        self._add_failing_recovery(database)
         lists_databases = "databases" in report.rows or "database_replicas" in report.rows
         if not lists_databases or database.definition_on(report):
-            return None
+            return
         active = [(peer, peer.member) for peer in database.replicas if peer.is_active and peer.member]
         if not active:
-            return None
+            return
         peer, member = min(active, key=lambda pair: pair[1].name not in self._peers)  # prefer the same shard
         row = database.definition_on(member)
         if row is None or row["name"] in replicated_databases(report):
-            return None
+            return
         name = row["name"]
         own = next((replica for replica in database.replicas if replica.member is report), None)
         is_missing = own.is_active is False if own else self._should_join(database, name, member)
-        return MissingDatabase(database, name, row["engine_full"], own, peer, member) if is_missing else None
+        if is_missing:
+            self._rebuild.databases.append(MissingDatabase(database, name, row["engine_full"], own, peer, member))
 
     def _add_failing_recovery(self, database: Database) -> None:
         """Record the database if the server has just joined it, and reports an error before its first entry."""
@@ -155,7 +147,7 @@ class _Search:
         Call it last, since a Replicated database brings its tables, and a view needs its target.
         """
         states = {replica.server.server: replica.server for replica in table.replicas if replica.server}
-        peer = next((state for server, state in states.items() if server in self._peers), None)
+        peer = next((states[server] for server in self._peers if server in states), None)  # the first, as in Views
         own = next((replica for replica in table.replicas if replica.report is self._report), None)
         name = self._name_to_check(table, own, peer)
         if name is None:

@@ -77,7 +77,6 @@ class Rebuild:
     server_names: dict[str, str] = field(default_factory=dict)  # by report; without one, steps use replica names
     # The Replicated databases that it has created again and fails to recover, each with its path and replica name
     recovering: dict[str, tuple[str, str]] = field(default_factory=dict)
-    lacks_other_database: bool = False  # a Replicated one that the check does not select
 
     @property
     def rejoining(self) -> set[str]:
@@ -90,7 +89,8 @@ class Rebuild:
         if not any(missing.replica for missing in self.tables) and not any(each.replica for each in self.databases):
             has_only_views = self.views and not self.databases and all(map(self._is_of_view, self.tables))
             return VIEW_MISSING if has_only_views else "table-missing"
-        is_certain = "detached_tables" in self.report.rows or self.databases or self.lacks_other_database
+        has_proof = any(missing.replica and missing.replica.absence for missing in self.tables)
+        is_certain = "detached_tables" in self.report.rows or self.databases or has_proof
         return "table-definition-missing" if is_certain else "table-detached"
 
     def _is_of_view(self, missing: MissingTable) -> bool:
@@ -108,11 +108,16 @@ class Rebuild:
         holders = [other for other in others if not definitions_of(other).keys().isdisjoint(self.views)]
         return Views(self.report, peers or holders)
 
+    def _owner(self, missing: MissingTable) -> TableName | None:
+        """Return the view of an inner table. Its name has the view's UUID, which can differ on every server."""
+        names = (missing.name, *(peer.table_name for peer in missing.peers))
+        return next((view for name in names if name and is_inner(name) and (view := self._schema.owner(name))), None)
+
     @cached_property
     def _new(self) -> list[TableName]:
         """The tables and views that the server gets, each after those that it needs."""
         schema, tables = self._schema, [missing.name for missing in self.tables]
-        owners = filter(None, (schema.owner(name) for name in tables if is_inner(name)))
+        owners = filter(None, map(self._owner, self.tables))
         delivered = (name for name in schema.theirs if name[0] in self.rejoining and name not in schema.own)
         return schema.downstream([*tables, *owners, *delivered, *self.views])
 
@@ -242,9 +247,7 @@ class Rebuild:
 
     def _creations(self) -> Iterator[Step]:
         schema, tables = self._schema, self._tables_to_create
-        inner = {
-            view: missing for missing in tables if is_inner(missing.name) and (view := schema.owner(missing.name))
-        }
+        inner = {view: missing for missing in tables if (view := self._owner(missing))}
         yield from (self._create_table(missing) for missing in tables if missing not in inner.values())
         yield from map(self._create_database, self.databases)
         if any(name[0] in self.rejoining and schema.lacking(name) for name in self._new):
