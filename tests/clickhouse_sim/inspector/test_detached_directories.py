@@ -67,6 +67,14 @@ def with_gap():
     return table("all_0_0_0", "all_3_3_0", blocks=4)
 
 
+def emptied(losses=None):
+    """A TTL has removed all rows of the only part."""
+    tree = merged() if losses is None else merged().put("lost_part_count", losses)
+    for rows in tree.servers.values():
+        rows["parts"][0]["rows"] = 0
+    return tree
+
+
 def inserts(**options):
     return table("all_0_0_0", "all_1_1_0", blocks=2, **options)
 
@@ -112,6 +120,13 @@ TREES = {
     "no number is left for a drop": (detached(table("all_4_4_0", blocks=5), "ignored_all_0_3_2", "r2", age=9), LOST),
     "emptied by a TTL": (detached(with_gap().put("lost_part_count"), "ignored_all_1_2_1", *BOTH, age=5000), ""),
     "emptied by a DELETE": (detached(with_gap().put("lost_part_count"), "ignored_all_1_1_0_2", "r1", age=5000), ""),
+    "insert in an emptied part": (detached(emptied("0"), "clone_all_1_1_0", "r2", age=5000), ""),
+    "insert in an empty part, and a loss": (detached(emptied("1"), "clone_all_1_1_0", "r2", age=5000), LOST),
+    "insert in an empty part, without a count": (detached(emptied(), "clone_all_1_1_0", "r2", age=5000), LOST),
+    "insert in an emptied part, detached on both": (
+        detached(emptied("0"), "ignored_all_1_1_0", *BOTH, age=5000),
+        LOST,
+    ),
     "emptied or lost": (detached(with_gap(), "ignored_all_1_2_1", *BOTH, age=5000), LOST),
     "lost, and the counter was reset": (
         detached(with_gap().put("lost_part_count", "0", version=2), "ignored_all_1_2_1", *BOTH, age=5000),

@@ -192,7 +192,9 @@ def _is_explained(
     is_refetched = part in waits.queues[replica].producers and any(table.holders(part))
     if is_leaving or is_refetched or part in present:
         return True
-    return present.containing(part) is not None and not _may_be_lost(table, found)
+    # Only the count of losses tells a part that a TTL or DELETE has emptied from the replacement of a lost one.
+    is_emptied = found.is_unexpected and _counts_losses(table) and replica.parts.containing(part) not in (None, part)
+    return (is_emptied or present.containing(part) is not None) and not _may_be_lost(table, found)
 
 
 def _was_dropped(table: Table, replica: Replica, part: PartName, present: PartSet) -> bool:
@@ -206,8 +208,11 @@ def _was_dropped(table: Table, replica: Replica, part: PartName, present: PartSe
         return True
     if not (part.level or part.mutation) or table.never_allocated(part):
         return False
-    counts_losses = table.node("lost_part_count").data is not None
-    return counts_losses and not _overlaps(present, part)
+    return _counts_losses(table) and not _overlaps(present, part)
+
+
+def _counts_losses(table: Table) -> bool:
+    return table.node("lost_part_count").data is not None
 
 
 def _may_be_lost(table: Table, found: Directory) -> bool:
