@@ -75,6 +75,7 @@ def has_differences(scope: str, servers: Iterable[ServerReport]) -> bool:
     """Whether the servers may disagree about the table that `scope` names, or about a view from or into it.
 
     Only the DDL logs show whether a statement is the reason, so a check of one table then has to read them too.
+    That also holds for a table that no server lists, which one may have detached and another lost.
     """
     catalogs = [definitions_of(server) for server in servers if scope and "tables" in server.rows]
     related = set()
@@ -86,6 +87,8 @@ def has_differences(scope: str, servers: Iterable[ServerReport]) -> bool:
             related |= {name, *dependents(row), *behind}
         elif is_named(behind, scope):
             related.add(name)
+    if catalogs and not related and not is_path(scope):
+        return all(name[0] != scope.strip('`"') for catalog in catalogs for name in catalog)
     return any(len({_without_replica(catalog.get(name)) for catalog in catalogs}) > 1 for name in related)
 
 

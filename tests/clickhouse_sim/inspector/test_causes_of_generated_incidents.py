@@ -5,6 +5,7 @@ import pytest
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.sources.source import LiveSource
 from clickhouse_sim.inspector.sources.system_tables import server_report
+from clickhouse_sim.inspector.sources.targets import has_differences
 from tests.support.inspected import OLD, Tree
 from tests.support.znode_trees import Log, live
 
@@ -90,3 +91,11 @@ def test_a_lost_database_shows_that_another_table_is_not_merely_detached(scope, 
     diagnosis = Diagnosis(snapshot)
     assert [rebuild.kind for rebuild in diagnosis.rebuilds] == [kind]
     assert [found.kind for found in diagnosis.findings() if found.table == "other.t"] == [kind]
+
+
+@pytest.mark.parametrize(
+    ("scope", "reads_logs"), [("db.t", True), ("db.u", False), ("db", False), ("/tables", False)]
+)
+def test_the_check_of_a_table_that_no_server_lists_reads_the_databases(scope, reads_logs):
+    rows = {"tables": [{"database": "db", "name": "u", "engine": "Log", "create_table_query": ""}]}
+    assert has_differences(scope, [server_report(name, rows) for name in ("r1", "r2")]) == reads_logs
