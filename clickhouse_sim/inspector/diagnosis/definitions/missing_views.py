@@ -12,6 +12,8 @@ from clickhouse_sim.inspector.sources.discovery import TableName
 
 def missing_views(catalog: Catalog) -> Iterator[MissingView]:
     """Yield those that are selected, or whose source or target is."""
+    if "/" in catalog.snapshot.unsearched:  # an unread DDL queue may be dropping the view
+        return
     for report in responding(catalog.snapshot):
         if "tables" not in report.rows:
             continue
