@@ -236,7 +236,7 @@ class Table:
         """
         times = {}
         working = [replica for replica in self.replicas if replica.is_working]
-        for part in working[0].registered if working else ():
+        for part in {part for replica in working for part in replica.registered}:
             paths = [replica.registered[part] for replica in working if part in replica.registered]
             if len(paths) == len(working) and not (part.level or part.mutation):
                 times[part] = min(self.snapshot.nodes[path].stat.ctime for path in paths) / 1000

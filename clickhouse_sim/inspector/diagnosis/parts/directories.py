@@ -115,8 +115,10 @@ def assess(waits: Waits) -> Assessment:
     for replica, own in directories.items():
         if own:
             present = _parts_with_rows(waits, replica)
-        needed = (found for found in own if not _was_replaced(found, replaced))
-        for found in (_with_origin(table, replica, found, shared_ends) for found in needed):
+        for directory in own:
+            if _was_replaced(directory, replaced):
+                continue
+            found = _with_origin(table, replica, directory, shared_ends)
             if not _is_explained(waits, replica, found, present, requested):
                 unproven.append(found)
             elif found.is_unexpected and found.part and present.containing(found.part):
@@ -192,7 +194,7 @@ def _is_explained(
     is_refetched = part in waits.queues[replica].producers and any(table.holders(part))
     if is_leaving or is_refetched or part in present:
         return True
-    # Only the count of losses tells a part that a TTL or DELETE has emptied from the replacement of a lost one.
+    # A TTL or DELETE can empty the covering part. A lost part is also replaced by an empty one, but that is counted.
     is_emptied = found.is_unexpected and _counts_losses(table) and replica.parts.containing(part) not in (None, part)
     return (is_emptied or present.containing(part) is not None) and not _may_be_lost(table, found)
 
