@@ -16,7 +16,7 @@ from tests.remedies.deployment import Keys, server_of
 from tests.remedies.facts import Facts
 
 # These ask for a decision. The operator agrees, and the judge then checks that no other row is lost.
-_CONSENT = ("If the lost rows were", "If its rows can be given up", "If inserts into")
+_CONSENT = ("If the lost rows were", "If its rows can be given up", "If inserts into", "If those rows may be stored")
 _UNSHARED = ("table-not-replicated", "replicas-on-different-paths", "replicas-on-different-keepers")
 
 
@@ -25,7 +25,7 @@ class Operator:
 
     def __init__(self, sql: Callable[[str, str], Awaitable[str]], facts: Facts) -> None:
         self._sql, self._facts = sql, facts
-        self._decided: dict[str, str] = {}  # for each table, the server whose rows it has made the truth
+        self._decided: dict[tuple[str, str], None] = {}  # each server and table whose rows it has made the truth
         self._sides: dict[tuple[str, str], str] = {}  # the table for each server and side table that it has loaded
 
     async def informed_steps(self, finding: Finding) -> list[Step]:
@@ -40,7 +40,7 @@ class Operator:
                     await self._gather_rows(server_of(kept[1]))
                 if "come back" in choice.risk:
                     restored = (".".join(step.table) for step in choice.steps if step.type is Type.RESTORE_REPLICA)
-                    self._decided |= dict.fromkeys([finding.table, *restored], server_of(kept[1]))
+                    self._decided |= dict.fromkeys((server_of(kept[1]), name) for name in (finding.table, *restored))
                 return list(choice.steps)
         return list(chain.from_iterable([await self._steps_if_true(finding, each) for each in finding.alternatives]))
 
@@ -79,13 +79,13 @@ class Operator:
 
     async def _delete_again(self) -> None:
         """The risk of a decision says that rows which only the other replicas have deleted come back."""
-        for table, server in list(self._decided.items()):
+        for server, table in list(self._decided):
             with suppress(ClickHouseError):
                 if deleted := self._facts.deleted_rows(server, tuple(table.split(".", 1))):
                     present = set(map(_key, await self._rows(server, f"SELECT k FROM {table}")))
                     if keys := ", ".join(map(str, sorted(deleted & present))):
                         await self._sql(server, f"ALTER TABLE {table} DELETE WHERE k IN ({keys})")
-                del self._decided[table]
+                del self._decided[server, table]
 
     async def _add_lacking(self, server: str, table: str, saved: Counter[str]) -> None:
         lacking = await self._lacking(server, tuple(table.split(".", 1)))
