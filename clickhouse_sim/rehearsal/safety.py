@@ -42,7 +42,7 @@ class Safety:
 
 def objections(review: Review) -> list[str]:
     """Return a sentence for each reason why the steps would be no first choice."""
-    found = list(review.losses)
+    found = [*review.losses, *review.repeats]
     if review.decisions:
         subject = f"Step{'s' if review.decisions[1:] else ''} {listed(review.decisions)}"
         found.append(f"{subject} can change the answers of queries, in ways that a rehearsal does not show.")

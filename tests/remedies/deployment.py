@@ -62,7 +62,7 @@ class Rows:
     sent: Keys = field(default_factory=Counter)  # acknowledged or not
     acknowledged: Keys = field(default_factory=Counter)
     destroyed: Keys = field(default_factory=Counter)  # with their last copy, by a fault or before `check` was asked
-    doubled: Keys = field(default_factory=Counter)  # the copies that the operator added before asking
+    doubled: Keys = field(default_factory=Counter)  # the copies that the operator added, or agreed to
     deleted: set[int] = field(default_factory=set)
     optional: set[int] = field(default_factory=set)  # their DELETE may or may not apply
     undeleted: set[int] = field(default_factory=set)  # their DELETE was lost with Keeper, and no disk shows it

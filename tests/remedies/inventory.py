@@ -133,6 +133,18 @@ class Inventory:
         return harms
 
 
+def allow_repeated_sends(cluster: Deployment) -> None:
+    """Excuse one more copy of each row that a table has and a view of it lacks, as the operator has agreed to."""
+    now = Inventory(cluster)
+    for table, servers, rows in now.shards():
+        stored = now.in_table(table, servers).keys()
+        lacking = set()
+        for target in (target for target, source in cluster.targets.items() if source == table):
+            images = (cluster.world.images[name] for name in servers)
+            lacking |= stored - {key for image in images for key in keys_in_target(image, target, False)}
+        rows.doubled.update(lacking)
+
+
 def union(multisets: Iterable[Keys]) -> Keys:
     """Return the largest count of each key."""
     return reduce(or_, multisets, Counter())

@@ -23,7 +23,7 @@ from tests.remedies.deployment import TABLE, Deployment, server_of
 from tests.remedies.facts import Facts
 from tests.remedies.faults import Injected
 from tests.remedies.incidents import INCIDENTS, WITH_DATABASE, new_replica, restored_keeper, view_on_some
-from tests.remedies.inventory import Harm, Inventory
+from tests.remedies.inventory import Harm, Inventory, allow_repeated_sends
 from tests.remedies.judge import cancels_held_delete, cancels_valid_mutation, defects, is_settled
 from tests.remedies.on_call import Operator
 from tests.remedies.orders import HELD_DELETE, Orders
@@ -317,6 +317,8 @@ class _Loop:
             await self._writer.before_plan(steps)
         else:
             await self._answers.when_first_choices_end()
+            if any(choice.steps == steps and "duplicates them" in choice.risk for choice in finding.alternatives):
+                allow_repeated_sends(self._cluster)
         self._risks += finding.risk
         stopped = {step.replica for step in steps if step.action is Action.STOP}
         before, done = Inventory(self._cluster), []
@@ -329,7 +331,7 @@ class _Loop:
                 raise Wrong(outcome, f"harm: {step.value} cancels a valid mutation")
             if is_first_choice and await cancels_held_delete(self._cluster, server_of(step.replica), step.value):
                 raise Wrong(Outcome.HARM, f"harm: {step.value} cancels a mutation that can succeed")
-            self._writer.obey(step)
+            await self._writer.obey(step, self._console.check)
             execution = self._console.execute(step)
             if not await (self._writer.during(execution) if is_first_choice else execution):
                 break

@@ -217,6 +217,20 @@ def test_a_rebuilt_replica_does_not_run_a_delete_that_the_others_hold_back():
     assert not result.outcome.is_wrong, result.reason
 
 
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(8000124, id="each shard has its own decision"),
+        pytest.param(8000127, id="a send queue retries what the table has stored"),
+        pytest.param(8000166, id="another shard is not yet restored"),
+    ],
+)
+def test_a_restore_of_two_shards_with_views(seed):
+    result = loop.play(seed)
+    assert not result.outcome.is_wrong, result.reason
+
+
 def test_a_false_safe_is_caught(monkeypatch):
     monkeypatch.setattr(Rehearsal, "proposed_steps", lambda self: [TRUNCATE])
     monkeypatch.setattr(Rehearsal, "_safety", lambda self, report, by_runs: Safety(True))

@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import count, cycle
 
+from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Effect, Step, Type
 from clickhouse_sim.simulation.model.client_history import keys_of
 from replica.api.commands import InsertOptions
@@ -39,9 +40,13 @@ class Writer:
         self._queued: dict[Shard, set[int]] = defaultdict(set)  # acknowledged by a Distributed table
         self._excused: set[int] = set()  # written while a fault kept a view from a server
 
-    def obey(self, step: Step) -> None:
-        if step.type in (Type.PAUSE_INSERTS, Type.RESUME_INSERTS):
-            self.is_paused = step.type is Type.PAUSE_INSERTS
+    async def obey(self, step: Step, check: Callable[[], Awaitable[list[Finding]]]) -> None:
+        """The step that resumes the inserts asks for a new check first."""
+        if step.type is Type.PAUSE_INSERTS:
+            self.is_paused = True
+        elif step.type is Type.RESUME_INSERTS:
+            plans = (choice.steps for found in await check() for choice in (found, *found.alternatives))
+            self.is_paused = any(each.type is Type.PAUSE_INSERTS for plan in plans for each in plan)
 
     async def before_plan(self, steps: Sequence[Step]) -> None:
         """Make the snapshot outdated, unless the plan begins with a pause."""

@@ -35,6 +35,11 @@ class SendQueue:
     def destination(self) -> str:
         return f"shard {found[1]}" if (found := _SHARD.search(self.row["data_path"])) else "a shard"
 
+    @property
+    def is_refused_by_view(self) -> bool:
+        """The local table gets an insert before its views, so only its deduplication ids make the retry harmless."""
+        return bool(self.row["data_files"]) and "while pushing to view" in self.row["last_exception"]
+
 
 @dataclass(frozen=True, slots=True)
 class Move:
@@ -48,13 +53,12 @@ class Move:
 
 def send_queues(snapshot: Snapshot) -> list[SendQueue]:
     """Return those that the snapshot's scope selects."""
+    return [queue for queue in all_send_queues(snapshot) if _is_selected(queue, snapshot)]
+
+
+def all_send_queues(snapshot: Snapshot) -> list[SendQueue]:
     names = labels(snapshot)
-    return [
-        queue
-        for report in snapshot.servers
-        for queue in _send_queues(report, names[report.name])
-        if _is_selected(queue, snapshot)
-    ]
+    return [queue for report in snapshot.servers for queue in _send_queues(report, names[report.name])]
 
 
 def _is_selected(queue: SendQueue, snapshot: Snapshot) -> bool:

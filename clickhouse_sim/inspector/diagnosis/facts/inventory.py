@@ -15,6 +15,7 @@ from clickhouse_sim.inspector.model.entries import decode_detached, outermost
 from clickhouse_sim.inspector.model.hosts import Layout, host_of, labels, replica_name, responding, table_names
 from clickhouse_sim.inspector.model.ownership import is_taken_by_mistake
 from clickhouse_sim.inspector.model.servers import server_states
+from clickhouse_sim.inspector.model.shards import SendQueue, all_send_queues
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
@@ -227,6 +228,10 @@ class Inventory:
             for holding in holdings:
                 holding.proof = proof
         return dict(groups)
+
+    @cached_property
+    def queues(self) -> list[SendQueue]:
+        return all_send_queues(self.snapshot)
 
     @cached_property
     def _by_server(self) -> dict[str, list[Holding]]:

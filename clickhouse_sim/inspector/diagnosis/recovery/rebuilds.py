@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.diagnosis.findings import Disaster, Finding, Severity
+from clickhouse_sim.inspector.diagnosis.recovery.pauses import while_paused
 from clickhouse_sim.inspector.diagnosis.remedies.advice import Advice
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import dropping_replica, has_log_gap, is_recent_release
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
@@ -23,12 +24,13 @@ from clickhouse_sim.inspector.model.copies import is_inner, predates_plain_table
 from clickhouse_sim.inspector.model.database_servers import replicated_databases
 from clickhouse_sim.inspector.model.ddl import Database, DatabaseReplica
 from clickhouse_sim.inspector.model.definitions import replication
-from clickhouse_sim.inspector.model.hosts import Layout, labels, macros, responding, table_names
+from clickhouse_sim.inspector.model.hosts import Layout, macros, responding, table_names
+from clickhouse_sim.inspector.model.shards import all_send_queues
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.model.views import MissingView, Views
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, ServerReport, Snapshot, Structure
-from clickhouse_sim.inspector.sources.targets import definitions_of, distributed_target
+from clickhouse_sim.inspector.sources.targets import definitions_of
 from clickhouse_sim.inspector.syntax import arguments, clauses, engine_of, leading_name, storage_clauses
 from replica.protocol.plurals import listed
 from replica.protocol.quoting import backquote_if_needed, string_literal
@@ -155,7 +157,7 @@ class Rebuild:
         return values
 
     def _while_paused(self, steps: list[Step]) -> list[Step]:
-        """Keep rows out of each new table until it has its views. A send queue needs no client to go on sending."""
+        """Keep rows out of each new table until it has its views."""
         schema = self._schema
         exposed = [name for name in self._new if schema.lacking(name)]
         for view in self.views:  # it passes its inserts on to a target that is already there
@@ -165,24 +167,8 @@ class Rebuild:
             return steps
         names = listed(dict.fromkeys(map(sql_name, exposed)))
         text = f" that can reach {names} on {self._host}, also through Distributed, Buffer or Kafka tables"
-        queues = list(self._backlogs(exposed))
-        return [
-            Step(Type.PAUSE_INSERTS, self._host, text=text),
-            *(Step(Type.STOP_ACTION, host, name, "DISTRIBUTED SENDS") for host, name in queues),
-            *steps,
-            *(Step(Type.START_DISTRIBUTED_SENDS, host, name) for host, name in queues),
-            Step(Type.RESUME_INSERTS, self._host),
-        ]
-
-    def _backlogs(self, targets: list[TableName]) -> Iterator[tuple[str, TableName]]:
-        """Yield each server and Distributed table that has rows to send to these tables, and is not stopped."""
-        hosts = labels(self.snapshot)
-        for report in responding(self.snapshot):
-            queues, rows = report.rows.get("distribution_queue", ()), definitions_of(report)
-            names = {(row["database"], row["table"]) for row in queues if row["data_files"] and not row["is_blocked"]}
-            for name in sorted(names.intersection(rows)):
-                if (distributed := distributed_target(rows[name])) and distributed[1] in targets:
-                    yield hosts[report.name], name
+        queues = (queue for queue in all_send_queues(self.snapshot) if queue.target in exposed)
+        return while_paused(Step(Type.PAUSE_INSERTS, self._host, text=text), queues, steps)
 
     def _is_safe(self) -> bool:
         """A replica is dropped only if another one works, and its server has no replicated table at all."""

@@ -17,9 +17,11 @@ from operator import attrgetter
 from clickhouse_sim.inspector.diagnosis.facts.inventory import Holding
 from clickhouse_sim.inspector.diagnosis.facts.lag import lacking_parts
 from clickhouse_sim.inspector.diagnosis.facts.parts import Part, counted_rows
+from clickhouse_sim.inspector.diagnosis.recovery.pauses import while_paused
 from clickhouse_sim.inspector.diagnosis.remedies.remedy_values import dropping_znodes
 from clickhouse_sim.inspector.diagnosis.remedies.rule import Rule
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Effect, Step, Type
+from clickhouse_sim.inspector.model.shards import SendQueue
 from clickhouse_sim.inspector.model.table import Replica
 from replica.protocol.plurals import listed
 
@@ -74,7 +76,7 @@ class Restore:
     def first_choice(self) -> list[Step]:
         """While a replica is unread, that is to make it readable. [] if no plan passes the rule."""
         if self.is_read:
-            return next((plan for plan in self.plans.values() if self.rule.review(plan, self.path).is_safe), [])
+            return next((plan for plan in self.plans.values() if self.rule.review(plan, self.path).keeps_rows), [])
         inventory, some = self.rule.inventory, self.holdings[0]
         peers = inventory.unattached_peers(some)
         if not self.ahead:
@@ -163,14 +165,15 @@ def by_remedy(restores: Sequence[Restore]) -> list[list[Restore]]:
 
 def restore_values(restores: Sequence[Restore]) -> dict[str, object]:
     """Return the values of the remedy for a group from `by_remedy`."""
+    names = {holding.name for restore in restores for holding in restore.holdings}
+    queues = [each for each in restores[0].rule.inventory.queues if each.target in names or each.is_refused_by_view]
     if restores[0].is_diverged:
-        return {
-            "choices": [{"first": label, "choice": _script(_choice(restores, label))} for label in restores[0].plans]
-        }
+        scripts = {label: _script(_choice(restores, label), queues) for label in restores[0].plans}
+        return {"choices": [{"first": label, "choice": script} for label, script in scripts.items()]}
     unread = (next(iter(each.plans.values())) for each in restores if not (each.is_read or each.ahead))
     return {
-        "restore": _script(restore.first_choice for restore in restores) or None,
-        "restore_if_all_read": _script(unread) or None,
+        "restore": _script((restore.first_choice for restore in restores), queues) or None,
+        "restore_if_all_read": _script(unread, queues) or None,
     }
 
 
@@ -178,13 +181,13 @@ def _choice(restores: Sequence[Restore], label: str) -> Iterator[list[Step]]:
     """Yield the plans with which `label` decides the rows of the diverged tables. The others lose nothing."""
     for restore in restores:
         plan = restore.plans.get(label, [])
-        if restore.is_diverged or (plan and restore.rule.review(plan, restore.path).is_safe):
+        if restore.is_diverged or (plan and restore.rule.review(plan, restore.path).keeps_rows):
             yield plan
         else:
             yield restore.first_choice
 
 
-def _script(plans: Iterable[list[Step]]) -> list[Step]:
+def _script(plans: Iterable[list[Step]], queues: Iterable[SendQueue]) -> list[Step]:
     """Join the plans of tables, each in its own order, so that the operator changes servers as seldom as possible.
 
     Inserts pause until every table is restored. One would outdate the comparison of the replicas, or reach a table
@@ -194,12 +197,10 @@ def _script(plans: Iterable[list[Step]]) -> list[Step]:
     rounds: dict[int, dict[str, list[Step]]] = defaultdict(lambda: defaultdict(list))
     for plan in distinct:
         for number, (server, steps) in enumerate(groupby(plan, attrgetter("replica"))):
-            rounds[number][server] += steps
+            rounds[number][server] += (step for step, _ in groupby(steps))  # one restart serves two purposes
     joined = [step for servers in rounds.values() for steps in servers.values() for step in steps]
     script = [step for step in joined if step.type is not Type.START_SERVER]
     script += dict.fromkeys(step for step in joined if step.type is Type.START_SERVER)
     if not any(step.effect in (Effect.RESTORES, Effect.DROPS) for step in script):
         return script
-    if all(any(step.effect is Effect.RESTORES for step in plan) for plan in distinct):
-        script.append(Step(Type.RESUME_INSERTS))
-    return [_PAUSE, *script]
+    return while_paused(_PAUSE, queues, script)

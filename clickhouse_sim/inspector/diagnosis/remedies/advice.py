@@ -32,7 +32,7 @@ class Alternative:
         return () if any(step.is_draft for step in self.plan) else self.plan
 
     def with_review(self, review: Review) -> Alternative:
-        sentences = [*review.losses, self.risk]
+        sentences = [*review.losses, *review.repeats, self.risk]
         if review.commands:
             sentences.append(f"It deletes or changes rows by {listed(each.name for each in review.commands)}.")
         return replace(self, risk=" ".join(filter(None, sentences)), rows=review.rows)
@@ -106,6 +106,8 @@ def _decision(refused: Alternative, review: Review) -> list[Alternative]:
     condition = refused.condition or "If those rows are not needed"
     if review.commands and not (review.losses or review.decisions):
         condition = "To let it run" if len(review.commands) == 1 else "To let them run"
+    elif review.keeps_rows:
+        condition = "If those rows may be stored twice"
     proceed = replace(refused, condition=condition)
     risk = "This cancels it, but the parts that it has already changed stay changed."
     cancels = [

@@ -5,7 +5,8 @@ Steps pass if all of these hold:
 - none of them can change answers by itself (`Effect.DECIDES`);
 - none can let a pending mutation, drop or TTL run;
 - a replica gives up only rows that the remaining ones are proven to have;
-- without its znodes, it must also be proven to lag behind them, and not to have dropped what it lacks.
+- without its znodes, it must also be proven to lag behind them, and not to have dropped what it lacks;
+- a table keeps its deduplication ids while a send queue retries an insert that the table has stored.
 
 ClickHouse: StorageReplicatedMergeTree.cpp (`checkPartsImpl`, `cloneReplica`, `restoreMetadataInZooKeeper`).
 """
@@ -31,17 +32,22 @@ _NEEDS_PARTS = (Effect.FORCES, Effect.RESTORES)
 class Review(NamedTuple):
     """Why steps are no first choice: the numbers of those that decide, what they can cost, and what they release.
 
-    `rows` says what to expect after a restore.
+    `repeats` says which inserts they can store twice, and `rows` what to expect after a restore.
     """
 
     decisions: tuple[int, ...] = ()
     losses: tuple[str, ...] = ()
     commands: tuple[Command, ...] = ()
+    repeats: tuple[str, ...] = ()
     rows: str = ""
 
     @property
-    def is_safe(self) -> bool:
+    def keeps_rows(self) -> bool:
         return not (self.decisions or self.losses or self.commands)
+
+    @property
+    def is_safe(self) -> bool:
+        return self.keeps_rows and not self.repeats
 
 
 class Rule:
@@ -75,6 +81,7 @@ class Rule:
             tuple(number for number, step in enumerate(steps, 1) if step.effect is Effect.DECIDES),
             tuple(_shortened(list(dict.fromkeys(losses)))),
             tuple(dict.fromkeys(command for table in tables.values() for command in table.commands)),
+            tuple(dict.fromkeys(repeat for table in tables.values() for repeat in table.repeats())),
             " ".join(_shortened([rows for table in tables.values() if (rows := table.rows())])),
         )
 
@@ -229,6 +236,17 @@ class _TableReview:
                     f"{self._name}. If it has dropped them, they come back."
                 )
 
+    def repeats(self) -> Iterator[str]:
+        loses_ids = self._dropped and (self._creator or not self._keeping)
+        if not loses_ids:
+            return
+        for queue in self._inventory.queues:
+            if queue.target == self._holdings[0].name and queue.is_refused_by_view:
+                yield (
+                    f"{'.'.join(queue.table_name)} on {queue.server} retries an insert for {queue.destination} that "
+                    f"a view has refused. If {self._name} has its rows already, this duplicates them."
+                )
+
     def _leaving(self, holding: Holding) -> list[Part]:
         """Return the active parts of the replica that it detaches, or takes out of the table with it."""
         if holding is self._creator:
@@ -258,7 +276,7 @@ class _TableReview:
             bound = "about "
         sentences = [
             f"Afterwards, expect {bound}{counted_rows(best.active)} from SELECT count() FROM "
-            f"{self._name} on each replica."
+            f"{self._name} on {listed(sorted(holding.label for holding in self._holdings))}."
         ]
         for holding in self._followers:
             if lacking := lacking_parts(holding, best):

@@ -48,6 +48,8 @@ _DROP_DATABASE_REPLICA = "SYSTEM DROP DATABASE REPLICA {name_literal} FROM "
 _RENAME = "rename detached/{name}"
 _COPY = "copy detached/{name} of {other} to detached/{text}"
 _FOLDER = " in the directory of {table} on {replica}"
+# Another finding, or a step that failed, can leave a table that takes inserts and then loses them.
+_RESUME = "resume the inserts, unless a new check of all tables still has a step that pauses them."
 
 
 class Type(Enum):
@@ -57,7 +59,7 @@ class Type(Enum):
     STOP_SERVER = Action.STOP, Effect.STOPS
     WAIT = Action.WAIT, Effect.NONE
     PAUSE_INSERTS = Action.REPAIR, Effect.NONE, "pause the inserts{text}.", "pause-inserts"
-    RESUME_INSERTS = Action.REPAIR, Effect.NONE, "resume the inserts.", "resume-inserts"
+    RESUME_INSERTS = Action.REPAIR, Effect.NONE, _RESUME, "resume-inserts"
     REPAIR = Action.REPAIR, Effect.UNBLOCKS, "{text}", "{name}"  # a cause outside the database
     CHANGE_KEEPER = Action.REPAIR, Effect.DECIDES, "{text}", "other-keeper"
     DISCARD_SEND = Action.REPAIR, Effect.DECIDES, "{text}", "send-queue-file"
