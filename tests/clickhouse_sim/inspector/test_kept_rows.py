@@ -207,9 +207,12 @@ def test_a_stopped_server_starts_after_the_znodes_of_all_tables_are_dropped(site
     restore(restart=False)
     site.edits.append(lambda snapshot: rollbacks.read_stopped_disks(site, snapshot, ("default", "d")))
     (steps,) = (found.steps for found in site.diagnosis().root_causes() if found.kind == "znodes-outdated")
-    assert [step.type for step in steps].index(Type.START_SERVER) == len(steps) - 1
+    types = [step.type for step in steps]
+    assert types[types.index(Type.START_SERVER) :] == [Type.START_SERVER, Type.RESUME_INSERTS]
     site.start = lambda name: start(site, name)
     site.execute(steps)
+    plans = (choice.steps for found in site.diagnosis().root_causes() for choice in (found, *found.alternatives))
+    assert any(plan and plan[0].type is Type.PAUSE_INSERTS for plan in plans)  # so the inserts stay paused
     site.sleep(70)
     cure(site, "znodes-missing")
     assert_healthy(site, ["t"], [1, 2, 3, 4, 5])
