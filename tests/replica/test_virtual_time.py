@@ -11,20 +11,23 @@ from replica.api.errors import LogicalError
 from tests.support.cluster import Cluster, eventually
 from tests.support.virtual_time import SeededLoop
 
+MARK = "mark.real_time"
+ADAPTERS = ("storage/", "definition/sql_engine/", "server/service/test_flight_endpoint.py")
+
 
 def run(main, seed=1):
     with asyncio.Runner(loop_factory=lambda: SeededLoop(seed)) as runner:
         return runner.run(main)
 
 
-def test_few_tests_use_real_time(request):
+def test_only_the_tests_of_real_disks_sockets_and_engines_use_real_time(request):
     here = request.path.parent
-    marked = [
-        each
-        for each in request.session.items
-        if each.path.is_relative_to(here) and each.get_closest_marker("real_time")
-    ]
-    assert len(marked) < 100
+    marks = {str(path.relative_to(here)): path.read_text().count(MARK) for path in here.rglob("*.py")}
+    others = {name: count for name, count in marks.items() if count and not name.startswith(ADAPTERS)}
+    assert others == {
+        "replication/scheduling/test_stuck_queues.py": 1,  # the timeout of a real fetch
+        request.path.name: 1,
+    }
 
 
 def test_an_unmarked_test_cannot_start_a_thread():
