@@ -30,6 +30,15 @@ def test_only_the_tests_of_real_disks_sockets_and_engines_use_real_time(request)
     }
 
 
+def test_few_tests_of_ci_use_real_time(request):
+    here = request.path.parent
+    marks = [
+        {mark.name for mark in each.iter_markers()} for each in request.session.items if here in each.path.parents
+    ]
+    in_ci = (names for names in marks if "ci" in names or names.isdisjoint({"slow", "chdb"}))
+    assert sum("real_time" in names for names in in_ci) < 100
+
+
 def test_an_unmarked_test_cannot_start_a_thread():
     with pytest.raises(pytest.fail.Exception, match="mark it real_time"):
         threading.Thread(target=print).start()

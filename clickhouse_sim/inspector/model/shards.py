@@ -11,7 +11,7 @@ from clickhouse_sim.inspector.model.hosts import labels
 from clickhouse_sim.inspector.model.table import Table, own_setting
 from clickhouse_sim.inspector.sources.discovery import TableName, is_named
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
-from clickhouse_sim.inspector.sources.targets import distributed_target
+from clickhouse_sim.inspector.sources.targets import definitions_of, distributed_target
 from replica.api.errors import CannotParseText
 from replica.protocol.part_move import PartMove, parse_pins
 
@@ -37,7 +37,7 @@ class SendQueue:
 
     @property
     def is_refused_by_view(self) -> bool:
-        """The local table gets an insert before its views, so only its deduplication ids make the retry harmless."""
+        """The local table may then have stored the rows, and only its deduplication ids make the retry harmless."""
         return bool(self.row["data_files"]) and "while pushing to view" in self.row["last_exception"]
 
 
@@ -70,7 +70,7 @@ def _is_selected(queue: SendQueue, snapshot: Snapshot) -> bool:
 
 def _send_queues(report: ServerReport, label: str) -> Iterator[SendQueue]:
     rows = report.rows.get("distribution_queue", ())
-    definitions = {(row["database"], row["name"]): row for row in report.rows.get("tables", ())}
+    definitions = definitions_of(report)
     sizes: Counter[TableName] = Counter()
     for row in rows:
         sizes[row["database"], row["table"]] += row["data_compressed_bytes"]

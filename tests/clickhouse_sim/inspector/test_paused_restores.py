@@ -1,5 +1,7 @@
 """A restore keeps send queues from its tables, and is a decision if one of them would store an insert twice."""
 
+from itertools import pairwise
+
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
@@ -19,8 +21,8 @@ def on_disk(tree, replica, *parts):
     return tree
 
 
-def outdated():
-    return on_disk(on_disk(Tree(), "r1", "all_0_0_0", "all_5_5_0"), "r2", "all_0_0_0", "all_5_5_0")
+def outdated(**table):
+    return on_disk(on_disk(Tree(**table), "r1", "all_0_0_0", "all_5_5_0"), "r2", "all_0_0_0", "all_5_5_0")
 
 
 def without_znodes_of_r2():
@@ -76,6 +78,12 @@ def test_inserts_resume_only_after_a_new_check():
     found = restore(outdated())
     assert found.steps[-1].type is Type.RESUME_INSERTS
     assert "Resume the inserts, unless a new check of all tables" in found.remedy
+
+
+def test_a_replica_is_restarted_once_between_the_deletion_of_its_znodes_and_its_restore():
+    found = restore(outdated(name=".inner.v"))  # it cannot be detached without its view
+    assert Type.DELETE_ZNODES in [step.type for step in found.steps]
+    assert all(step != following for step, following in pairwise(found.steps))
 
 
 def test_the_rows_to_expect_name_the_replicas_of_their_shard():

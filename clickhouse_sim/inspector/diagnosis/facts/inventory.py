@@ -230,7 +230,7 @@ class Inventory:
         return dict(groups)
 
     @cached_property
-    def queues(self) -> list[SendQueue]:
+    def send_queues(self) -> list[SendQueue]:
         return all_send_queues(self.snapshot)
 
     @cached_property

@@ -166,7 +166,8 @@ def by_remedy(restores: Sequence[Restore]) -> list[list[Restore]]:
 def restore_values(restores: Sequence[Restore]) -> dict[str, object]:
     """Return the values of the remedy for a group from `by_remedy`."""
     names = {holding.name for restore in restores for holding in restore.holdings}
-    queues = [each for each in restores[0].rule.inventory.queues if each.target in names or each.is_refused_by_view]
+    inventory = restores[0].rule.inventory
+    queues = [each for each in inventory.send_queues if each.target in names or each.is_refused_by_view]
     if restores[0].is_diverged:
         scripts = {label: _script(_choice(restores, label), queues) for label in restores[0].plans}
         return {"choices": [{"first": label, "choice": script} for label, script in scripts.items()]}

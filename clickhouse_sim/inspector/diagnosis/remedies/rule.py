@@ -6,7 +6,7 @@ Steps pass if all of these hold:
 - none can let a pending mutation, drop or TTL run;
 - a replica gives up only rows that the remaining ones are proven to have;
 - without its znodes, it must also be proven to lag behind them, and not to have dropped what it lacks;
-- a table keeps its deduplication ids while a send queue retries an insert that the table has stored.
+- a table keeps its deduplication ids while a send queue retries an insert that the table may have stored.
 
 ClickHouse: StorageReplicatedMergeTree.cpp (`checkPartsImpl`, `cloneReplica`, `restoreMetadataInZooKeeper`).
 """
@@ -240,7 +240,7 @@ class _TableReview:
         loses_ids = self._dropped and (self._creator or not self._keeping)
         if not loses_ids:
             return
-        for queue in self._inventory.queues:
+        for queue in self._inventory.send_queues:
             if queue.target == self._holdings[0].name and queue.is_refused_by_view:
                 yield (
                     f"{'.'.join(queue.table_name)} on {queue.server} retries an insert for {queue.destination} that "
