@@ -22,7 +22,7 @@ from typing import Any
 import pyarrow as pa
 
 from clickhouse_sim.inspector.block_ids import ids_of_block
-from clickhouse_sim.sql.query_settings import insert_options
+from clickhouse_sim.sql.session.query_settings import insert_options
 from clickhouse_sim.terminal.escaping import printable
 from replica.api.commands import ColumnDefinition, CreateTable
 from replica.api.errors import ClickHouseError

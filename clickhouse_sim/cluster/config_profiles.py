@@ -7,7 +7,7 @@ from dataclasses import replace
 from xml.etree.ElementTree import Element
 
 from clickhouse_sim.cluster.config_files import children_of, text_at, text_of
-from clickhouse_sim.sql.query_settings import amount, canonical_name, checked_settings, setting_type
+from clickhouse_sim.sql.session.query_settings import amount, canonical_name, checked_settings, setting_type
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.protocol.configured import DEFAULT_USER, UserProfile
 

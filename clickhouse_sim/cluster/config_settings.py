@@ -15,7 +15,7 @@ from xml.etree.ElementTree import Element
 
 from clickhouse_sim.cluster.config_files import children_of, text_at, text_of
 from clickhouse_sim.cluster.config_profiles import as_in_sql, named_profiles, read_profiles
-from clickhouse_sim.sql.query_settings import amount, checked_settings, release_defaults, setting_type
+from clickhouse_sim.sql.session.query_settings import amount, checked_settings, release_defaults, setting_type
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.definition.metadata.settings import (
     SERVER_BANDWIDTHS,

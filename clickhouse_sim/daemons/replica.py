@@ -29,11 +29,11 @@ from clickhouse_sim.endpoints.servers import EndpointServers, LocalReplica
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.faults.injector import Injector
 from clickhouse_sim.faults.statements import StatementFaults
-from clickhouse_sim.sql.context import cli_profile, network_profile
-from clickhouse_sim.sql.ddl_statements import DispatchedStatements
-from clickhouse_sim.sql.server_zone import use_server_zone
+from clickhouse_sim.sql.execute.ddl_statements import DispatchedStatements
+from clickhouse_sim.sql.query.mirror.server_zone import use_server_zone
+from clickhouse_sim.sql.query.view_select import ViewEngine
 from clickhouse_sim.sql.servers import Member
-from clickhouse_sim.sql.view_select import ViewEngine
+from clickhouse_sim.sql.session.context import cli_profile, network_profile
 from coordinator.clients.kazoo_client import KazooCoordinator
 from coordinator.primitives.addresses import split_address
 from replica.api.errors import ClickHouseError, CorruptedData, UnknownFormatVersion

@@ -11,17 +11,17 @@ from dataclasses import replace
 import pyarrow.flight as flight
 
 from clickhouse_sim.client.query import Reply
-from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.client_output import replies
-from clickhouse_sim.sql.context import Profile
-from clickhouse_sim.sql.ddl.functions import stored_functions
-from clickhouse_sim.sql.dispatch import Dispatcher
-from clickhouse_sim.sql.progress import reported
-from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.execute.client_output import replies
+from clickhouse_sim.sql.execute.dispatch import Dispatcher
+from clickhouse_sim.sql.execute.progress import reported
+from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.servers import Servers
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.show import Question
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.session.cancellation import Cancellation
+from clickhouse_sim.sql.session.context import Profile
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.create.functions import stored_functions
+from clickhouse_sim.sql.statements.parse import parse_script
+from clickhouse_sim.sql.statements.show.show import Question
 from replica.api.errors import ClickHouseError
 from replica.server.service.flight_endpoint import Endpoint
 from replica.storage.transfer.flight_errors import sent_as_flight_errors

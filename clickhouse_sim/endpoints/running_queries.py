@@ -7,8 +7,8 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.progress import Progress
+from clickhouse_sim.sql.execute.progress import Progress
+from clickhouse_sim.sql.session.cancellation import Cancellation
 from replica.api.commands import ReportQuery
 from replica.api.errors import QueryWithSameIdIsAlreadyRunning, TooManySimultaneousQueries
 from replica.storage.telemetry.query_log import QueryLog

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import OnLoop
-from clickhouse_sim.sql.context import CLICKHOUSE, Profile
-from clickhouse_sim.sql.request import StatementObserver
+from clickhouse_sim.sql.execute.request import StatementObserver
 from clickhouse_sim.sql.servers import Servers
+from clickhouse_sim.sql.session.context import CLICKHOUSE, Profile
 from replica.api.errors import ClickHouseError
 
 

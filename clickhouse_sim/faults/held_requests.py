@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 
 from clickhouse_sim.faults.catalog import Effect, Fault
-from clickhouse_sim.sql.request import Client
+from clickhouse_sim.sql.execute.request import Client
 from replica.api.errors import QueryWasCancelled
 
 _POLL_SECONDS = 0.005

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.ddl.create import DerivedCreate
-from clickhouse_sim.sql.insert import InsertSelect
-from clickhouse_sim.sql.query.distributed import TIE_BREAK
-from clickhouse_sim.sql.query.server_functions import own_nodes
-from clickhouse_sim.sql.query_settings import amount
-from clickhouse_sim.sql.references import Reference, TableName, identifier, references
-from clickhouse_sim.sql.select import Query
-from clickhouse_sim.sql.statements import Parsed
+from clickhouse_sim.sql.query.distributed.select import TIE_BREAK
+from clickhouse_sim.sql.query.select import Query
+from clickhouse_sim.sql.query.sources.server_functions import own_nodes
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.session.query_settings import amount
+from clickhouse_sim.sql.statements.create.create import DerivedCreate
+from clickhouse_sim.sql.statements.insert.insert import InsertSelect
+from clickhouse_sim.sql.statements.parse import Parsed
+from clickhouse_sim.sql.text.references import Reference, TableName, identifier, references
 from replica.definition.sql_engine.syntax import (
     Node,
     children,

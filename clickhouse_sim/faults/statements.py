@@ -10,13 +10,13 @@ from typing import Any
 from clickhouse_sim.faults.catalog import Fault, Kind
 from clickhouse_sim.faults.held_requests import await_release, lose_client
 from clickhouse_sim.faults.injector import Injector, fires_at_statements
-from clickhouse_sim.sql.dispatch import is_read_only
-from clickhouse_sim.sql.insert import InsertStatement
-from clickhouse_sim.sql.lexer import tokens
-from clickhouse_sim.sql.request import StatementObserver
+from clickhouse_sim.sql.execute.dispatch import is_read_only
+from clickhouse_sim.sql.execute.request import StatementObserver
 from clickhouse_sim.sql.servers import Servers
-from clickhouse_sim.sql.session import ContextChange
-from clickhouse_sim.sql.statements import Parsed
+from clickhouse_sim.sql.session.session import ContextChange
+from clickhouse_sim.sql.statements.insert.insert import InsertStatement
+from clickhouse_sim.sql.statements.parse import Parsed
+from clickhouse_sim.sql.text.lexer import tokens
 from replica.api.commands import ArmFault
 
 _CALL_SECONDS = 7200.0

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import NamedTuple
 
-from clickhouse_sim.sql.lexer import tokens
+from clickhouse_sim.sql.text.lexer import tokens
 from replica.api.errors import SqlSyntaxError
 from replica.protocol.quoting import literal_bytes
 

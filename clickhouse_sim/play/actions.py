@@ -15,11 +15,11 @@ from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from clickhouse_sim.simulation.scenarios.scenario import REQUESTS, Step, request_line, written_lines
 from clickhouse_sim.simulation.world.events import Kind
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.insert import InsertStatement
-from clickhouse_sim.sql.script import split_script
-from clickhouse_sim.sql.session import ContextChange
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.session.session import ContextChange
+from clickhouse_sim.sql.statements.insert.insert import InsertStatement
+from clickhouse_sim.sql.statements.parse import parse_script
+from clickhouse_sim.sql.text.script import split_script
 from replica.protocol.quoting import backquote_if_needed
 
 _NUMBER_TYPE = re.compile(r"(?:Nullable\(|LowCardinality\()*(?:U?Int\d+|Float\d+)\)*")

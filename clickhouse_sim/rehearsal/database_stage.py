@@ -26,11 +26,11 @@ from clickhouse_sim.simulation.scenarios.sql import Link, start_ddl_workers
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.context import CLICKHOUSE
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.show import Question
-from clickhouse_sim.sql.statements import parse_script
-from clickhouse_sim.sql.view_select import ViewEngine
+from clickhouse_sim.sql.query.view_select import ViewEngine
+from clickhouse_sim.sql.session.context import CLICKHOUSE
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.parse import parse_script
+from clickhouse_sim.sql.statements.show.show import Question
 from coordinator.core.tree import Node, Tree
 from replica.api import commands
 from replica.api.errors import CannotParseText

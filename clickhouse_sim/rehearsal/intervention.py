@@ -15,8 +15,8 @@ from clickhouse_sim.rehearsal.operations import operate
 from clickhouse_sim.rehearsal.outcome import Outcome
 from clickhouse_sim.rehearsal.stage import Stage
 from clickhouse_sim.rehearsal.statements import Identifiers, NotRehearsed, PlaceholderLink
-from clickhouse_sim.sql.context import CLICKHOUSE
-from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.session.context import CLICKHOUSE
+from clickhouse_sim.sql.session.session import Session
 from replica.api import commands
 from replica.api.errors import MetadataMismatch
 from replica.protocol.part_name import PartName

@@ -15,10 +15,10 @@ from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.syntax import unquoted, words
-from clickhouse_sim.sql.mutations import KillMutations
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.show import Question
-from clickhouse_sim.sql.statements import Statement, parse_script
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.alter.mutations import KillMutations
+from clickhouse_sim.sql.statements.parse import Statement, parse_script
+from clickhouse_sim.sql.statements.show.show import Question
 from replica.api import commands
 from replica.api.errors import ClickHouseError
 from replica.protocol.plurals import listed

@@ -13,11 +13,11 @@ import pyarrow as pa
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.rehearsal.incident import Incident
 from clickhouse_sim.simulation.scenarios.sql import Link, SentBlock
-from clickhouse_sim.sql.ddl.create import DerivedCreate
-from clickhouse_sim.sql.insert import InsertStatement
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.show import Question
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.create.create import DerivedCreate
+from clickhouse_sim.sql.statements.insert.insert import InsertStatement
+from clickhouse_sim.sql.statements.parse import parse_script
+from clickhouse_sim.sql.statements.show.show import Question
 from replica.api import commands
 from replica.api.commands import BlockOutcome, Command
 from replica.api.errors import ClickHouseError

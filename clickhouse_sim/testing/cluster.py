@@ -32,18 +32,18 @@ from clickhouse_sim.faults.catalog import Effect, fault_named
 from clickhouse_sim.faults.injector import is_outage
 from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.formats.text import UndecodableText
-from clickhouse_sim.sql.context import CLI, Context, Profile, cli_profile, network_profile
-from clickhouse_sim.sql.ddl.functions import stored_functions
-from clickhouse_sim.sql.dispatch import Dispatcher
-from clickhouse_sim.sql.progress import Progress, Summary, reported
-from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import StatementObserver
-from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
-from clickhouse_sim.sql.server_zone import holding_server_zone
+from clickhouse_sim.sql.execute.dispatch import Dispatcher
+from clickhouse_sim.sql.execute.progress import Progress, Summary, reported
+from clickhouse_sim.sql.execute.request import StatementObserver
+from clickhouse_sim.sql.execute.results import ExecutedOnCluster, PendingInsert
+from clickhouse_sim.sql.query.mirror.server_zone import holding_server_zone
+from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.servers import BlockSink, Servers
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import Parsed, parse_script
-from clickhouse_sim.sql.table_name import parse_table_name
+from clickhouse_sim.sql.session.context import CLI, Context, Profile, cli_profile, network_profile
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.create.functions import stored_functions
+from clickhouse_sim.sql.statements.parse import Parsed, parse_script
+from clickhouse_sim.sql.text.table_name import parse_table_name
 from clickhouse_sim.testing.replica_host import ReplicaHost, ServerFactory, owned_task
 from clickhouse_sim.testing.replica_set import HostServers, ReplicaSet
 from clickhouse_sim.testing.selector import PacedSelector

@@ -16,9 +16,9 @@ from typing import Any
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.endpoints.servers import LocalReplica
 from clickhouse_sim.simulation.world.disk_image import DiskImage
-from clickhouse_sim.sql.context import network_profile
-from clickhouse_sim.sql.ddl_statements import DispatchedStatements
+from clickhouse_sim.sql.execute.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.servers import Member, Replica
+from clickhouse_sim.sql.session.context import network_profile
 from clickhouse_sim.testing.connections import ConnectionBalancer
 from clickhouse_sim.testing.lag import Lag
 from clickhouse_sim.testing.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost, ServerFactory, Shared

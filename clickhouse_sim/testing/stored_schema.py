@@ -11,14 +11,14 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, 
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.simulation.world.disk_image import DiskImage
-from clickhouse_sim.sql.context import Profile
-from clickhouse_sim.sql.ddl.create import DerivedCreate
-from clickhouse_sim.sql.ddl.drop import SYNCHRONOUS_DROP
-from clickhouse_sim.sql.references import table_references
-from clickhouse_sim.sql.session import ContextChange
-from clickhouse_sim.sql.statements import Parsed, Statement
-from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
-from clickhouse_sim.sql.temporary.routing import is_temporary
+from clickhouse_sim.sql.execute.temporary_routing import is_temporary
+from clickhouse_sim.sql.session.context import Profile
+from clickhouse_sim.sql.session.session import ContextChange
+from clickhouse_sim.sql.session.temporary.names import TEMPORARY_DATABASE
+from clickhouse_sim.sql.statements.create.create import DerivedCreate
+from clickhouse_sim.sql.statements.drop import SYNCHRONOUS_DROP
+from clickhouse_sim.sql.statements.parse import Parsed, Statement
+from clickhouse_sim.sql.text.references import table_references
 from coordinator.core.tree import Tree
 from replica.api.commands import (
     AlterSettings,

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class ServerZone:
-    """The zone of a DateTime whose type names none. Change it only through `clickhouse_sim.sql.server_zone`."""
+    """The zone of a DateTime whose type names none. Change it only through `use_server_zone`."""
 
     name: str = "UTC"
 

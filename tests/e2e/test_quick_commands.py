@@ -31,7 +31,7 @@ HEAVY = {
     "replica.replication.state",
     "pyarrow.parquet",
 }
-HEAVY |= {"clickhouse_sim.sql.dispatch", "clickhouse_sim.inspector.diagnosis.diagnosis"}
+HEAVY |= {"clickhouse_sim.sql.execute.dispatch", "clickhouse_sim.inspector.diagnosis.diagnosis"}
 OF_DATA = {
     "numpy",
     "pyarrow.compute",
@@ -47,7 +47,8 @@ UNUSED = {
     "znodes": OF_DATA | {"pyarrow"},
     "parts": OF_DATA | {"kazoo"},
     "sql SELECT(1)": OF_ZNODES | OF_DATA - {"numpy"},
-    "insert t rows.csv": OF_ZNODES | {"clickhouse_sim.sql.run", "clickhouse_sim.sql.query.staging"},
+    "insert t rows.csv": OF_ZNODES
+    | {"clickhouse_sim.sql.statements.run", "clickhouse_sim.sql.query.planning.staging"},
 }
 ENDLESS = "SELECT count() FROM numbers(1000000000000) WHERE sipHash64(number) = 1"
 

@@ -16,8 +16,8 @@ from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.endpoints.peers import asked_native
-from clickhouse_sim.sql.request import Request, run_request
-from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.execute.request import Request, run_request
+from clickhouse_sim.sql.session.session import Session
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.engine import SqlEngine
 from tests.support.chsim import Chsim

@@ -41,7 +41,7 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
         ("_outcome", "as in _executed"),
     ],
     "clickhouse_sim/daemons/flight_peers.py": [("call", "raised in the task that awaits the request")],
-    "clickhouse_sim/sql/ddl_statements.py": [("run", "raised in the task that awaits the statement")],
+    "clickhouse_sim/sql/execute/ddl_statements.py": [("run", "raised in the task that awaits the statement")],
     "replica/storage/runtime/thread_pool.py": [("_execute", "raised in the task that awaits the job")],
     "replica/storage/transfer/flight_host.py": [("answer", "returned to the client; not used in the simulator")],
     "clickhouse_sim/cli/output/failures.py": [("invoke", "raises unknown errors")],

@@ -15,7 +15,7 @@ def modules(*folders):
 def test_only_the_backends_of_verify_import_the_model():
     """The others use its vocabulary: commands, errors, the names of faults, and rules that need no server."""
     shared = "replica.api replica.protocol replica.dedup replica.schema clickhouse_sim.faults.catalog "
-    shared += "clickhouse_sim.sql.lexer clickhouse_sim.sql.script clickhouse_sim.sql.table_name "
+    shared += "clickhouse_sim.sql.text.lexer clickhouse_sim.sql.text.script clickhouse_sim.sql.text.table_name "
     shared += "clickhouse_sim.access.redaction replica.definition.metadata.releases "
     shared += "clickhouse_sim.terminal clickhouse_sim.timeline clickhouse_sim.cluster.processes clickhouse_sim._"
     backend = "clickhouse_sim.verify.backends"

@@ -19,8 +19,8 @@ from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.simulation.workloads.inserts import NO_QUORUM, insert_blocks
 from clickhouse_sim.simulation.workloads.operator import optimize_now_and_again
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.context import CLICKHOUSE
-from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.session.context import CLICKHOUSE
+from clickhouse_sim.sql.session.session import Session
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import DeduplicateInsert, InsertOptions
 from replica.api.errors import ClickHouseError

@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 import pyarrow as pa
 
-from clickhouse_sim.sql.view_select import ViewEngine
+from clickhouse_sim.sql.query.view_select import ViewEngine
 from replica.api.errors import ClickHouseError
 from replica.definition.expression import defaults
 from tests.support.one_url import QuickConnection

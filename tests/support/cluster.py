@@ -23,9 +23,9 @@ from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
-from clickhouse_sim.sql.context import CLI, Profile
+from clickhouse_sim.sql.query.view_select import ViewEngine
 from clickhouse_sim.sql.servers import Member
-from clickhouse_sim.sql.view_select import ViewEngine
+from clickhouse_sim.sql.session.context import CLI, Profile
 from clickhouse_sim.testing.cluster import run_script
 from coordinator.api import Session
 from coordinator.clients.delivery import Delivery, Message

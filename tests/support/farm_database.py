@@ -14,8 +14,8 @@ import pytest
 
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_workers
 from clickhouse_sim.simulation.world.world import COORDINATOR
-from clickhouse_sim.sql.request import Request, run_request
-from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.execute.request import Request, run_request
+from clickhouse_sim.sql.session.session import Session
 from replica.api.errors import ClickHouseError
 from replica.protocol.topology import Topology
 from replica.server.service.database_tables import DatabaseTables

@@ -13,7 +13,7 @@ import time
 import pytest
 
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
-from clickhouse_sim.sql.dispatch import Dispatcher
+from clickhouse_sim.sql.execute.dispatch import Dispatcher
 from replica.replication.log import executor
 from replica.replication.log.log_puller import LogPuller
 from replica.replication.merges.non_replicated import PlainMerges

@@ -11,10 +11,10 @@ from contextlib import closing
 from clickhouse_sim.inspector.sources.sql.queries import NoResponse, QueryFailed
 from clickhouse_sim.inspector.sources.sql.source import SqlSource
 from clickhouse_sim.simulation.scenarios.sql import wait
-from clickhouse_sim.sql.dispatch import Dispatcher
+from clickhouse_sim.sql.execute.dispatch import Dispatcher
 from clickhouse_sim.sql.servers import Servers
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.parse import parse_script
 from replica.api.commands import ListClusters
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.protocol.quoting import unescape

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from clickhouse_sim.sql.view_select import ViewEngine
+from clickhouse_sim.sql.query.view_select import ViewEngine
 from coordinator.api import Session
 from coordinator.clients.kazoo_client import KazooCoordinator, KazooSession
 from coordinator.clients.local_client import LocalCoordinator

@@ -8,9 +8,9 @@ from itertools import count
 from types import SimpleNamespace
 
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
-from clickhouse_sim.sql.request import Request, run_request
+from clickhouse_sim.sql.execute.request import Request, run_request
 from clickhouse_sim.sql.servers import OneServer
-from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.session.session import Session
 from replica.api.commands import from_json, to_json
 
 

@@ -40,7 +40,7 @@ def checkout(tmp_path):
         ("clickhouse_sim/verify/plan/table.py", "clickhouse_sim/verify verdicts"),
         ("clickhouse_sim/ingest/gateway/ledger.py docs/index.md", "clickhouse_sim/ingest project"),
         ("clickhouse_sim/_moved.py", "clickhouse_sim"),
-        ("clickhouse_sim/sql/script.py", "clickhouse_sim/verify verdicts"),
+        ("clickhouse_sim/sql/text/script.py", "clickhouse_sim/verify verdicts"),
         (
             "replica/replication/insert/commit.py tests/replica/queue/test_queue.py",
             "clickhouse_sim/verify mutants replica verdicts",

@@ -19,7 +19,7 @@ from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.formats.text import UndecodableText
 from clickhouse_sim.inspector.block_ids import BlockId, differences_from_clickhouse, ids_of_block
 from clickhouse_sim.inspector.sources.session import with_session
-from clickhouse_sim.sql.inserted_table import parse_inserted_table
+from clickhouse_sim.sql.statements.insert.inserted_table import parse_inserted_table
 from coordinator.api import NoNode, Session
 from replica.api.commands import CreateTable
 from replica.api.errors import BadArguments, ClickHouseError

@@ -29,9 +29,9 @@ from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.files import STDIN, format_of, parsed_blocks
 from clickhouse_sim.formats.inference.columns import infer_schema
 from clickhouse_sim.formats.spool import Spool
-from clickhouse_sim.sql.ddl.inferred_table import InferredTable
-from clickhouse_sim.sql.query.sources import SYSTEM
-from clickhouse_sim.sql.table_name import parse_table_name
+from clickhouse_sim.sql.query.sources.sources import SYSTEM
+from clickhouse_sim.sql.statements.create.inferred_table import InferredTable
+from clickhouse_sim.sql.text.table_name import parse_table_name
 from clickhouse_sim.terminal.standard_streams import standard_input
 from replica.api.commands import InsertOptions
 from replica.api.errors import ClickHouseError, IllegalColumn, IllegalTypeOfArgument, reporting_full_tmpdir

@@ -32,8 +32,8 @@ from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.formats.files import STDIN, format_of, read_blocks
 from clickhouse_sim.formats.reading import Reading
-from clickhouse_sim.sql.insert_target import queued_only_if_small, schema_of
-from clickhouse_sim.sql.table_name import parse_table_name
+from clickhouse_sim.sql.statements.insert.target import queued_only_if_small, schema_of
+from clickhouse_sim.sql.text.table_name import parse_table_name
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import BadArguments, ClickHouseError, UnknownTable
 from replica.protocol.configured import DEFAULT_USER

@@ -9,7 +9,7 @@ from clickhouse_sim.cli.actions.system_tables import local_system_tables, system
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
-from clickhouse_sim.sql.table_name import parse_table_name
+from clickhouse_sim.sql.text.table_name import parse_table_name
 from replica.api.errors import UnknownTable
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.settings import Backend
-from clickhouse_sim.sql.answer import NO_ROWS, decode_answer
+from clickhouse_sim.sql.query.results.answer import NO_ROWS, decode_answer
 from clickhouse_sim.terminal.escaping import printable
 from replica.api.errors import ClickHouseError
 

@@ -21,9 +21,9 @@ from clickhouse_sim.rehearsal.database import DatabaseRehearsal, stalls
 from clickhouse_sim.rehearsal.facts import Unknown
 from clickhouse_sim.rehearsal.rehearsal import Rehearsal, Report, Verdict, rehearsals_of, unshared_report
 from clickhouse_sim.simulation.reports.story import story_page
-from clickhouse_sim.sql.script import split_script
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.parse import parse_script
+from clickhouse_sim.sql.text.script import split_script
 from replica.api.errors import ClickHouseError, NotImplementedInModel, UnknownTable
 from replica.protocol.plurals import listed
 

@@ -9,7 +9,7 @@ from functools import partial
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
-from clickhouse_sim.sql.server_zone import use_server_zone
+from clickhouse_sim.sql.query.mirror.server_zone import use_server_zone
 from clickhouse_sim.sql.servers import Member, Replica
 from replica.protocol.configured import Configured
 

@@ -29,21 +29,21 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
-from clickhouse_sim.sql.answer import NO_ROWS
-from clickhouse_sim.sql.client_output import replies
-from clickhouse_sim.sql.context import cli_profile
-from clickhouse_sim.sql.ddl.functions import stored_functions
-from clickhouse_sim.sql.dispatch import Dispatcher
-from clickhouse_sim.sql.implied import Logged, is_sharded
-from clickhouse_sim.sql.insert import InsertStatement
-from clickhouse_sim.sql.progress import Progress, reported
-from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert
-from clickhouse_sim.sql.run import OPTIMIZE_COLUMNS
+from clickhouse_sim.sql.execute.client_output import replies
+from clickhouse_sim.sql.execute.dispatch import Dispatcher
+from clickhouse_sim.sql.execute.implied import Logged, is_sharded
+from clickhouse_sim.sql.execute.progress import Progress, reported
+from clickhouse_sim.sql.execute.results import Executed, ExecutedOnCluster, PendingInsert
+from clickhouse_sim.sql.execute.temporary_routing import is_temporary
+from clickhouse_sim.sql.query.results.answer import NO_ROWS
+from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.servers import BlockSink, Member
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import Parsed, first_words, parse_script
-from clickhouse_sim.sql.temporary.routing import is_temporary
+from clickhouse_sim.sql.session.context import cli_profile
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.create.functions import stored_functions
+from clickhouse_sim.sql.statements.insert.insert import InsertStatement
+from clickhouse_sim.sql.statements.parse import Parsed, first_words, parse_script
+from clickhouse_sim.sql.statements.run import OPTIMIZE_COLUMNS
 from clickhouse_sim.terminal.standard_streams import standard_input
 from replica.api.commands import (
     BlockOutcome,

@@ -14,9 +14,9 @@ from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
-from clickhouse_sim.sql.context import Context, cli_profile
-from clickhouse_sim.sql.ddl.inferred_table import InferredTable, unused_path, usual_path
 from clickhouse_sim.sql.servers import Member, Servers
+from clickhouse_sim.sql.session.context import Context, cli_profile
+from clickhouse_sim.sql.statements.create.inferred_table import InferredTable, unused_path, usual_path
 from replica.api.commands import CreateTable, DescribeDatabase, ListTables, ShowCreateTable
 from replica.api.errors import ClickHouseError, UnknownTable
 from replica.definition.metadata.clauses import qualified
@@ -95,7 +95,7 @@ def _has_table(member: Member, database: str, name: str, servers: Servers) -> bo
 
 def _own_definition(member: Member, database: str, name: str, servers: Servers) -> CreateTable | None:
     """Return the table's definition if it has the path that --create gives, which any replica can join."""
-    from clickhouse_sim.sql.statements import parse_script  # slow to import
+    from clickhouse_sim.sql.statements.parse import parse_script  # slow to import
 
     with servers.connect(member) as server:
         if server.execute(DescribeDatabase(database)):  # a Replicated database spreads its tables itself

@@ -59,7 +59,7 @@ def fault(
     parts of the replica.
     """
     from clickhouse_sim.cli.actions.fault import describe_faults, run_fault_commands
-    from clickhouse_sim.sql.table_name import parse_table_name
+    from clickhouse_sim.sql.text.table_name import parse_table_name
     from replica.api.commands import ArmFault
 
     if describe + clear + bool(names) > 1:

@@ -92,8 +92,8 @@ def _insert_options(token: str, settings: tuple[str, ...], folder: Path) -> Inse
     """Raises UsageError, UnknownSetting and BadArguments."""
     from clickhouse_sim.cli.actions.servers import adopt_configuration
     from clickhouse_sim.cluster.folder import ClusterFolder
-    from clickhouse_sim.sql.context import cli_profile
-    from clickhouse_sim.sql.query_settings import checked_settings, insert_options
+    from clickhouse_sim.sql.session.context import cli_profile
+    from clickhouse_sim.sql.session.query_settings import checked_settings, insert_options
 
     named = {"insert_deduplication_token": token} if token else {}
     for setting in settings:
@@ -114,7 +114,7 @@ def _insert_options(token: str, settings: tuple[str, ...], folder: Path) -> Inse
         profile = replace(profile, settings={**profile.settings, _PARTITION_LIMIT: "1000"})
     if not (profile.of_user.settings or profile.of_user.has_constraints):
         return options  # without starting the SQL engine
-    from clickhouse_sim.sql.insert import options_in
-    from clickhouse_sim.sql.session import ContextChange, Session
+    from clickhouse_sim.sql.session.session import ContextChange, Session
+    from clickhouse_sim.sql.statements.insert.insert import options_in
 
     return options_in(ContextChange(settings=checked_settings(named)).applied_to(Session(profile).context))

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any
 
-from clickhouse_sim.sql.named_tuple import NamedTuple
+from clickhouse_sim.sql.query.results.named_tuple import NamedTuple
 from clickhouse_sim.terminal.escaping import printable, with_surrogates_spelled
 
 _TEXT_ESCAPES = str.maketrans(

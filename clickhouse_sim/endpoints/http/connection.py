@@ -14,8 +14,8 @@ from aiohttp.http import HttpProcessingError
 
 from clickhouse_sim.endpoints.servers import OnLoop
 from clickhouse_sim.formats.chunked_file import CHUNK_BYTES
-from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.request import Client
+from clickhouse_sim.sql.execute.request import Client
+from clickhouse_sim.sql.session.cancellation import Cancellation
 from replica.api.errors import CannotReadAllData, ClickHouseError, NetworkError, SocketTimeout
 
 T = TypeVar("T")

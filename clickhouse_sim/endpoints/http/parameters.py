@@ -11,8 +11,8 @@ from aiohttp import BodyPartReader, web
 from aiohttp.http import HttpProcessingError
 
 from clickhouse_sim.access.credentials import DEFAULT_USER, Credentials
-from clickhouse_sim.sql.lexer import tokens
-from clickhouse_sim.sql.temporary.external import ExternalTable
+from clickhouse_sim.sql.session.temporary.external import ExternalTable
+from clickhouse_sim.sql.text.lexer import tokens
 from replica.api.errors import (
     AuthenticationFailed,
     BadArguments,

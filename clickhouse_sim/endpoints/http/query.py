@@ -32,12 +32,12 @@ from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.formats.chunked_file import as_file, chunks_of
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.revisions import LAST_COMPATIBLE_REVISION, OLDEST_REVISION, REVISION
-from clickhouse_sim.sql.progress import HTTP, Progress, Summary
-from clickhouse_sim.sql.query.native_blocks import native_blocks
-from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import Request, Response, StatementObserver, result_failure, run_request
-from clickhouse_sim.sql.session import ContextChange, Session
-from clickhouse_sim.sql.temporary.external import external_tables
+from clickhouse_sim.sql.execute.progress import HTTP, Progress, Summary
+from clickhouse_sim.sql.execute.request import Request, Response, StatementObserver, result_failure, run_request
+from clickhouse_sim.sql.query.results.native_blocks import native_blocks
+from clickhouse_sim.sql.query.results.result import QueryResult
+from clickhouse_sim.sql.session.session import ContextChange, Session
+from clickhouse_sim.sql.session.temporary.external import external_tables
 from replica.api.errors import (
     ClickHouseError,
     InvalidSessionTimeout,

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from clickhouse_sim.sql.context import CLICKHOUSE, Profile
-from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.session.context import CLICKHOUSE, Profile
+from clickhouse_sim.sql.session.session import Session
 from replica.api.errors import InvalidSessionTimeout, SessionIsLocked, SessionNotFound
 
 DEFAULT_TIMEOUT = 60

@@ -13,8 +13,8 @@ from clickhouse_sim.endpoints.native.query import NativeQuery
 from clickhouse_sim.endpoints.native.tables_status import read_status_request, status_response
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.formats.native.revisions import OLDEST_REVISION, REVISION, Since
-from clickhouse_sim.sql.dispatch import Dispatcher
-from clickhouse_sim.sql.session import ContextChange, Session
+from clickhouse_sim.sql.execute.dispatch import Dispatcher
+from clickhouse_sim.sql.session.session import ContextChange, Session
 from replica.api.errors import ClickHouseError, NotImplementedInModel
 from replica.api.fault_points import ConnectionDropped
 

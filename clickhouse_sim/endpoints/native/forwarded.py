@@ -11,8 +11,8 @@ from itertools import pairwise
 from clickhouse_sim.endpoints.native.client_packets import Query
 from clickhouse_sim.formats.native.aggregate_states import has_states
 from clickhouse_sim.formats.native.block import Block
-from clickhouse_sim.sql.lexer import tokens
-from clickhouse_sim.sql.query_settings import amount
+from clickhouse_sim.sql.session.query_settings import amount
+from clickhouse_sim.sql.text.lexer import tokens
 from replica.api.errors import NotImplementedInModel
 from replica.definition.sql_engine.configuration import FILE_SETTINGS
 from replica.definition.sql_engine.syntax import Node, children, walk

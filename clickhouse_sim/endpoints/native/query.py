@@ -18,14 +18,14 @@ from clickhouse_sim.endpoints.native.protocol import ClientPacket, ServerPacket,
 from clickhouse_sim.endpoints.native.results import insert_header, result_blocks
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.formats.native.block import Block
-from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.insert import ClientBlocks
-from clickhouse_sim.sql.progress import NATIVE, Progress, Summary
-from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import Client, Request, StatementObserver, result_failure, run_request
-from clickhouse_sim.sql.script import next_statement
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.temporary.external import ExternalTable, external_tables
+from clickhouse_sim.sql.execute.progress import NATIVE, Progress, Summary
+from clickhouse_sim.sql.execute.request import Client, Request, StatementObserver, result_failure, run_request
+from clickhouse_sim.sql.query.results.result import QueryResult
+from clickhouse_sim.sql.session.cancellation import Cancellation
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.session.temporary.external import ExternalTable, external_tables
+from clickhouse_sim.sql.statements.insert.insert import ClientBlocks
+from clickhouse_sim.sql.text.script import next_statement
 from replica.api.errors import ClickHouseError, IncompatibleColumns, NetworkError, QueryWasCancelled
 from replica.api.fault_points import ConnectionDropped
 from replica.definition.sql_engine.syntax import to_sql

@@ -10,10 +10,10 @@ from functools import lru_cache, partial
 from clickhouse_sim.endpoints.native.protocol import ServerPacket
 from clickhouse_sim.formats.native.aggregate_states import without_state_versions
 from clickhouse_sim.formats.native.block import Block, blocks_in
-from clickhouse_sim.sql.progress import Summary
-from clickhouse_sim.sql.query.native_blocks import native_blocks, with_header
-from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.staging import TOTALS_MARK
+from clickhouse_sim.sql.execute.progress import Summary
+from clickhouse_sim.sql.query.planning.staging import TOTALS_MARK
+from clickhouse_sim.sql.query.results.native_blocks import native_blocks, with_header
+from clickhouse_sim.sql.query.results.result import QueryResult
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.port import Connection, Output
 from replica.definition.sql_engine.rows import create_table, describe

@@ -10,7 +10,7 @@ from clickhouse_sim.endpoints.native.protocol import ServerPacket
 from clickhouse_sim.formats.native.binary import strings, varints
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.revisions import REVISION, Since
-from clickhouse_sim.sql.progress import Summary
+from clickhouse_sim.sql.execute.progress import Summary
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.engine import connect
 from replica.protocol.time_zone import SERVER_ZONE

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from clickhouse_sim.formats.native.binary import Reader
 from clickhouse_sim.formats.native.revisions import Since
-from clickhouse_sim.sql.query_settings import canonical_name, setting_type
+from clickhouse_sim.sql.session.query_settings import canonical_name, setting_type
 from replica.api.errors import LimitExceeded
 from replica.protocol.quoting import abbreviated, unescape
 

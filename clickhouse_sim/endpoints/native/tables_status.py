@@ -8,9 +8,9 @@ from contextlib import suppress
 from clickhouse_sim.endpoints.native.protocol import ServerPacket
 from clickhouse_sim.formats.native.binary import Reader, strings, varints
 from clickhouse_sim.formats.native.revisions import Since
-from clickhouse_sim.sql.query.system_views import is_built_in
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.query.sources.system_views import is_built_in
 from clickhouse_sim.sql.servers import Replica
+from clickhouse_sim.sql.text.references import TableName
 from replica.api.commands import DescribeTable
 from replica.api.errors import LimitExceeded, UnknownDatabase, UnknownTable
 

@@ -7,10 +7,10 @@ from typing import Any
 
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.context import CLICKHOUSE, Context
-from clickhouse_sim.sql.ddl.create import DerivedCreate
-from clickhouse_sim.sql.statements import parse_script
-from clickhouse_sim.sql.view_select import ViewEngine
+from clickhouse_sim.sql.query.view_select import ViewEngine
+from clickhouse_sim.sql.session.context import CLICKHOUSE, Context
+from clickhouse_sim.sql.statements.create.create import DerivedCreate
+from clickhouse_sim.sql.statements.parse import parse_script
 from coordinator.api import Session
 from replica.api.commands import Command, Definition, ReplicateDdl, to_json
 from replica.api.errors import SupportIsDisabled

@@ -41,7 +41,7 @@ from clickhouse_sim.simulation.workloads.actors import Actors
 from clickhouse_sim.simulation.workloads.operator import lose_tree, restore
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.view_select import ViewEngine
+from clickhouse_sim.sql.query.view_select import ViewEngine
 from coordinator.api import Session
 from coordinator.clients.local_service import Exchange
 from coordinator.core.processor import Transaction

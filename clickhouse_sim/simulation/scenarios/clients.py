@@ -11,11 +11,11 @@ from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.scenarios.results import QueryRows
 from clickhouse_sim.simulation.scenarios.scenario import Step
 from clickhouse_sim.simulation.scenarios.sql import Link, Result
-from clickhouse_sim.sql.context import CLI
-from clickhouse_sim.sql.lexer import tokens
-from clickhouse_sim.sql.query_settings import insert_options
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.session.context import CLI
+from clickhouse_sim.sql.session.query_settings import insert_options
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.parse import parse_statements
+from clickhouse_sim.sql.text.lexer import tokens
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.definition.sql_engine.syntax import parse, settings_of

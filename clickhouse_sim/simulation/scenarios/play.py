@@ -23,9 +23,9 @@ from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.simulation.scenarios.tables import ScenarioTables
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulationError
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.context import CLI, Context
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.view_select import ViewEngine
+from clickhouse_sim.sql.query.view_select import ViewEngine
+from clickhouse_sim.sql.session.context import CLI, Context
+from clickhouse_sim.sql.session.session import Session
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.syntax import parse
 from replica.protocol.quoting import abbreviated

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from clickhouse_sim.simulation.frames.frame import ResultTable, Rows
-from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.staging import TOTALS_MARK
+from clickhouse_sim.sql.query.planning.staging import TOTALS_MARK
+from clickhouse_sim.sql.query.results.result import QueryResult
 from replica.api.errors import NotImplementedInModel
 from replica.protocol.quoting import literal_bytes
 

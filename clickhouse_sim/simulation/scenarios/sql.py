@@ -23,16 +23,16 @@ from clickhouse_sim.simulation.scenarios.results import QueryRows, read_rows
 from clickhouse_sim.simulation.scenarios.virtual_time import at_time
 from clickhouse_sim.simulation.world.clock import EPOCH
 from clickhouse_sim.simulation.world.world import World
-from clickhouse_sim.sql.context import CLICKHOUSE
-from clickhouse_sim.sql.ddl.functions import stored_functions
-from clickhouse_sim.sql.ddl_statements import DispatchedStatements
-from clickhouse_sim.sql.dispatch import Dispatcher
-from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
-from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.sql.execute.ddl_statements import DispatchedStatements
+from clickhouse_sim.sql.execute.dispatch import Dispatcher
+from clickhouse_sim.sql.execute.results import ExecutedOnCluster, PendingInsert
+from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.servers import BlockSink, Member, Replica, Servers
-from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.session.context import CLICKHOUSE
+from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.create.functions import stored_functions
+from clickhouse_sim.sql.statements.parse import parse_script
+from clickhouse_sim.sql.text.script import split_script
 from replica.api.commands import BlockOutcome, Command, CreateReplicatedDatabase, EnqueueDdl, InsertOptions, Question
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.server.service.server import Server

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.sql.lexer import tokens
-from clickhouse_sim.sql.script import StatementText, is_insert, split_script
+from clickhouse_sim.sql.text.lexer import tokens
+from clickhouse_sim.sql.text.script import StatementText, is_insert, split_script
 from replica.protocol.quoting import backquote
 
 # What replaces a call up to its opening parenthesis, without arguments and with them.

@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from functools import lru_cache
 
-from clickhouse_sim.sql.references import references
+from clickhouse_sim.sql.text.references import references
 from clickhouse_sim.verify.backends.description import engines_in
 from clickhouse_sim.verify.history.tables import Definition, Definitions
 from replica.api.errors import ClickHouseError

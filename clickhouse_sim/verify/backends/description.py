@@ -8,10 +8,10 @@ from dataclasses import dataclass, field, replace
 from itertools import islice
 
 from clickhouse_sim.faults.catalog import Kind
-from clickhouse_sim.sql.context import Context, name_at
-from clickhouse_sim.sql.lexer import tokens
-from clickhouse_sim.sql.references import TableName, possible_tables
-from clickhouse_sim.sql.script import next_statement, substitute
+from clickhouse_sim.sql.session.context import Context, name_at
+from clickhouse_sim.sql.text.lexer import tokens
+from clickhouse_sim.sql.text.references import TableName, possible_tables
+from clickhouse_sim.sql.text.script import next_statement, substitute
 from clickhouse_sim.verify.history.facts import Facts
 from clickhouse_sim.verify.history.scope import CURRENT_TIME
 from replica.api.errors import AccessDenied, ClickHouseError

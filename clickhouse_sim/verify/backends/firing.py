@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from clickhouse_sim.faults.catalog import Effect, Fault, Kind, can_fire
 from clickhouse_sim.faults.held_requests import lose_client
-from clickhouse_sim.sql.request import Client
+from clickhouse_sim.sql.execute.request import Client
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import Balancer, move_on
 from clickhouse_sim.verify.backends.lag import LagPolicy

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.faults.held_requests import await_release, lose_client
-from clickhouse_sim.sql.request import Client
+from clickhouse_sim.sql.execute.request import Client
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, delay_of
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options

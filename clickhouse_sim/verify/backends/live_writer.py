@@ -11,8 +11,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from clickhouse_sim.client.http import HttpClient, split_url
-from clickhouse_sim.sql.query.sources import GivenSource
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.query.sources.sources import GivenSource
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.expected_file import read_expected
 from clickhouse_sim.verify.backends.rows import read_rows, types_of
 from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, error_in, literals

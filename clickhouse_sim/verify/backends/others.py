@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from clickhouse_sim.faults.catalog import Effect, Kind
-from clickhouse_sim.sql.request import Client
+from clickhouse_sim.sql.execute.request import Client
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import Balancer
 from clickhouse_sim.verify.backends.lag import BLOCKED_SECONDS, LagPolicy

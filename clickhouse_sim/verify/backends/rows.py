@@ -6,11 +6,11 @@ import re
 from collections import Counter
 from collections.abc import Mapping
 
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.query.definitions import quoted
-from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import Source
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.query.mirror.definitions import quoted
+from clickhouse_sim.sql.query.results.result import QueryResult
+from clickhouse_sim.sql.query.sources.sources import Source
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.history.tables import Roles, Rows
 from replica.protocol.quoting import backquote
 from replica.schema import TableSchema

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Protocol
 
 from clickhouse_sim.access.redaction import redacted
-from clickhouse_sim.sql.query.sources import GivenSource
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.query.sources.sources import GivenSource
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.expected_file import file_format, read_expected
 from clickhouse_sim.verify.backends.operands import seen_values
 from clickhouse_sim.verify.backends.rows import read_rows

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from clickhouse_sim.sql.lexer import tokens
-from clickhouse_sim.sql.script import next_statement
+from clickhouse_sim.sql.text.lexer import tokens
+from clickhouse_sim.sql.text.script import next_statement
 from replica.api.errors import SqlSyntaxError
 
 CURRENT_TIME = re.compile(r"\b(?:now(?:InBlock)?(?:64)?|(?:current_|local|UTC_?)timestamp)\b", re.IGNORECASE)

@@ -14,7 +14,7 @@ from itertools import pairwise
 
 from clickhouse_sim.access.redaction import learn, redacted
 from clickhouse_sim.faults.catalog import Kind
-from clickhouse_sim.sql.lexer import tokens
+from clickhouse_sim.sql.text.lexer import tokens
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.facts import Facts
 from clickhouse_sim.verify.history.live_rows import LiveRows

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Set
 
-from clickhouse_sim.sql.lexer import tokens
+from clickhouse_sim.sql.text.lexer import tokens
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import parse_schedule
 from clickhouse_sim.verify.history.statements import Sender, Statement

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import reduce
 from itertools import groupby
 
-from clickhouse_sim.sql.table_name import parse_table_name
+from clickhouse_sim.sql.text.table_name import parse_table_name
 from clickhouse_sim.verify.history.tables import Contents, Tables
 from clickhouse_sim.verify.options import BadOptions
 from replica.protocol.quoting import did_you_mean

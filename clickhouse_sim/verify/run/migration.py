@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from clickhouse_sim.access.redaction import learn
-from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.sql.text.script import split_script
 from clickhouse_sim.verify.backends.inputs import schema_text
 from clickhouse_sim.verify.backends.stated import as_usage_error
 from clickhouse_sim.verify.options import BadOptions

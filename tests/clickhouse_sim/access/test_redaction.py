@@ -18,7 +18,7 @@ from clickhouse_sim.ingest.partition_log.errors import PartitionLogError
 from clickhouse_sim.ingest.partition_log.opening import open_storage
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.http_server import HttpServer
-from clickhouse_sim.sql.statements import first_words
+from clickhouse_sim.sql.statements.parse import first_words
 from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.verify.options import Options
 from replica.api.errors import ClickHouseError

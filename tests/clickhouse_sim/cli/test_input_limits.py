@@ -12,8 +12,8 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.formats import lines
-from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.session.query_settings import INSERT_SETTINGS, insert_options
+from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import InsertOptions
 from replica.api.errors import BadArguments, CannotParseInputAssertionFailed, CannotParseText, ClickHouseError
 from replica.definition.metadata.settings import SETTINGS, MergeTreeSettings, ServerSettings

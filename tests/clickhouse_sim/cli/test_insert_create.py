@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.ddl.inferred_table import InferredTable, usual_path
 from clickhouse_sim.sql.servers import Member
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.statements.create.inferred_table import InferredTable, usual_path
+from clickhouse_sim.sql.statements.parse import parse_script
 from replica.schema import Column, TableSchema, parse_type
 
 ROWS = "id,code\n1,007\n2,12\n"

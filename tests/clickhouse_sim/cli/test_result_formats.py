@@ -7,10 +7,10 @@ import json
 import pytest
 
 from clickhouse_sim.client.query import Reply
-from clickhouse_sim.sql.client_output import replies
-from clickhouse_sim.sql.progress import Summary
-from clickhouse_sim.sql.query.sources import GivenSource
-from clickhouse_sim.sql.select import parse_select
+from clickhouse_sim.sql.execute.client_output import replies
+from clickhouse_sim.sql.execute.progress import Summary
+from clickhouse_sim.sql.query.select import parse_select
+from clickhouse_sim.sql.query.sources.sources import GivenSource
 
 TEXTS = [b"a/b", b"\\/", b"\\\\/\\", b"\xff\xe2\x82", "é€".encode(), b'"\n,"=1', b"\0\x1b[0m\x7f", b"", b"=1", b" -2"]
 LISTED = ", ".join(f"unhex('{text.hex()}')" for text in TEXTS)

@@ -16,8 +16,8 @@ from clickhouse_sim.endpoints.http.sessions import NamedSessions
 from clickhouse_sim.endpoints.native.listener import NativeListener
 from clickhouse_sim.endpoints.peers import listed_peers
 from clickhouse_sim.endpoints.running_queries import RunningQueries
-from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.session.cancellation import Cancellation
+from clickhouse_sim.sql.session.context import Context
 from replica.api.errors import SessionIsLocked, SessionNotFound, TooManySimultaneousQueries
 from replica.storage.runtime.clock import WallClock
 from replica.storage.telemetry.query_log import QueryLog

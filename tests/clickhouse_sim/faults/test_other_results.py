@@ -4,10 +4,10 @@ import pyarrow as pa
 import pytest
 
 from clickhouse_sim.faults.results import cut_short, has_limit, may_break, with_ties_ordered
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.query.sources import GivenSource
-from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.query.sources.sources import GivenSource
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.statements.parse import parse_script
+from clickhouse_sim.sql.text.references import TableName
 from replica.api.commands import ColumnDefinition
 from replica.schema import TableSchema
 

@@ -7,8 +7,8 @@ import pytest
 
 from clickhouse_sim.formats.small_data import MAX_BYTES, single_chunk
 from clickhouse_sim.formats.staging import Staging
-from clickhouse_sim.sql.context import Context, network_profile
-from clickhouse_sim.sql.insert import parse_insert
+from clickhouse_sim.sql.session.context import Context, network_profile
+from clickhouse_sim.sql.statements.insert.insert import parse_insert
 from replica.api.commands import ColumnDefinition
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.syntax import parse

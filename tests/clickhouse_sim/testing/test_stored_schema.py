@@ -4,8 +4,8 @@ import uuid
 
 import pytest
 
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.statements.parse import parse_script
 from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.testing.pytest_plugin import chsim_cluster  # noqa: F401  # also without an installed entry point
 from clickhouse_sim.testing.stored_schema import storable

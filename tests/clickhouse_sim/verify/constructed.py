@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pyarrow as pa
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Kind
-from clickhouse_sim.sql.request import Client
+from clickhouse_sim.sql.execute.request import Client
 from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.backends.firing import Firing

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim import testing
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.sql.text.script import split_script
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, PIPELINE, PRELUDE, failures, finding
 from tests.support.paths import ROOT
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from clickhouse_sim.sql.insert import THROW_IF_ASYNC_VIEW_DEDUPLICATION
+from clickhouse_sim.sql.statements.insert.insert import THROW_IF_ASYNC_VIEW_DEDUPLICATION
 from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, events, failures, finding
 
 pytestmark = pytest.mark.slow

@@ -16,9 +16,9 @@ import pytest
 from clickhouse_sim.formats.files import read_blocks
 from clickhouse_sim.formats.reading import Reading
 from clickhouse_sim.inspector.block_ids import ids_of_block
-from clickhouse_sim.sql.insert import InsertValues
-from clickhouse_sim.sql.inserted_table import parse_inserted_table
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.statements.insert.insert import InsertValues
+from clickhouse_sim.sql.statements.insert.inserted_table import parse_inserted_table
+from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import CreateTable
 from replica.definition.expression.key import sort_block
 from replica.definition.metadata.table_structure import TableStructure

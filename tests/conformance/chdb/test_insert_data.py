@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from clickhouse_sim.formats.insert_data import read_insert_data
-from clickhouse_sim.sql.selected import selected_blocks
+from clickhouse_sim.sql.query.selected import selected_blocks
 from replica.api.commands import ColumnDefinition
 from replica.dedup.block_id import block_id, insert_extension
 from replica.dedup.chunk_number import chunk_number

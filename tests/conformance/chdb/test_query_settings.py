@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from clickhouse_sim.sql.query_settings import checked_settings
+from clickhouse_sim.sql.session.query_settings import checked_settings
 from replica.api.errors import ClickHouseError, NotImplementedInModel
 from replica.definition.sql_engine.engine import SqlEngine
 from replica.definition.sql_engine.rows import assignments

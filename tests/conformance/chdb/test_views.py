@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import Engine, InsertOptions
 from tests.support.cluster import Cluster, definition, rows
 from tests.support.sql_session import SqlSession

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.statements.parse import parse_statements
 from tests.conformance.clickhouse_18.twin_script import Act, Step, parse_script, random_script
 
 

@@ -15,7 +15,7 @@ from clickhouse_driver import Client, errors
 
 from benchmarks.clickhouse_server import HttpConnection
 from benchmarks.processes import NotMeasured
-from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.sql.text.script import split_script
 from tests.support.clickhouse_26 import replicas, require_reference
 from tests.support.paths import ROOT
 

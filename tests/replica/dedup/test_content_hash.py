@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import ColumnDefinition, DeduplicateInsert, InsertOptions, InsertStatus
 from replica.dedup import block_id
 from replica.dedup.column_stream import column_stream

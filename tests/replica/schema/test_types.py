@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from clickhouse_sim.sql.query.sources import GivenSource
-from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.select import parse_select
+from clickhouse_sim.sql.query.select import parse_select
+from clickhouse_sim.sql.query.sources.sources import GivenSource
+from clickhouse_sim.sql.text.references import TableName
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import (
     ArgumentOutOfBound,

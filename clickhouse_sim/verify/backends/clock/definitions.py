@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from clickhouse_sim.sql.context import name_at
-from clickhouse_sim.sql.references import TableName, references
+from clickhouse_sim.sql.session.context import name_at
+from clickhouse_sim.sql.text.references import TableName, references
 from replica.definition.sql_engine.syntax import Node, children, parse, string_of, walk
 
 _TARGET_ARGUMENT = {"Buffer": 0, "Distributed": 1}

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from itertools import takewhile
 from typing import NamedTuple
 
-from clickhouse_sim.sql.references import TableName, lookups, references
+from clickhouse_sim.sql.text.references import TableName, lookups, references
 from clickhouse_sim.verify.backends.clock.definitions import Definitions
 from clickhouse_sim.verify.history.scope import CLOCK_FUNCTION
 from replica.definition.sql_engine.syntax import Node, children, name_parts, string_of, subtrees, walk

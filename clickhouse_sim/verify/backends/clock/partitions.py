@@ -10,9 +10,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache
 
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.script import substitute
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.text.references import TableName
+from clickhouse_sim.sql.text.script import substitute
 from clickhouse_sim.verify.backends.clock.definitions import Definition, Definitions
 from clickhouse_sim.verify.backends.clock.lineage import UNKNOWN, Column, Lineage, by_position, first
 from clickhouse_sim.verify.history.observation import Observation

@@ -6,7 +6,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable
 
-from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.verify.history.scope import Scope
 from clickhouse_sim.verify.history.statements import Statement
 

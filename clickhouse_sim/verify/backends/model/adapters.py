@@ -11,8 +11,8 @@ import numpy as np
 import pyarrow as pa
 
 from clickhouse_sim.faults.catalog import Kind
-from clickhouse_sim.sql.ddl_statements import DispatchedStatements
-from clickhouse_sim.sql.queued_statement import PEERS_SETTING
+from clickhouse_sim.sql.execute.ddl_statements import DispatchedStatements
+from clickhouse_sim.sql.execute.on_cluster.queued_statement import PEERS_SETTING
 from clickhouse_sim.verify.backends.model.attribution import (
     ATTEMPTS,
     IS_READING,

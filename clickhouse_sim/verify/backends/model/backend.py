@@ -8,8 +8,8 @@ import time
 from dataclasses import replace
 from functools import partial
 
-from clickhouse_sim.sql.select import Query
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.query.select import Query
+from clickhouse_sim.sql.statements.parse import parse_statements
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.authority import Authority

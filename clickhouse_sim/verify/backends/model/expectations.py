@@ -9,14 +9,14 @@ from dataclasses import dataclass, replace
 
 import pyarrow as pa
 
-from clickhouse_sim.sql.columns import select_columns
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.mirror.objects import Parts
-from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, Storage, parts_in
-from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.select import Query
+from clickhouse_sim.sql.query.columns import select_columns
+from clickhouse_sim.sql.query.mirror.objects import Parts
+from clickhouse_sim.sql.query.select import Query
+from clickhouse_sim.sql.query.sources.sources import SYSTEM, ClusterSource, Storage, parts_in
 from clickhouse_sim.sql.servers import Member, Servers
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.statements.parse import parse_script
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends import stated
 from clickhouse_sim.verify.backends.model.shards import Groups, one_of_each, replica_groups

@@ -13,17 +13,17 @@ import pyarrow as pa
 
 from clickhouse_sim.faults.results import has_limit, may_break
 from clickhouse_sim.faults.statements import kind_of
-from clickhouse_sim.sql.database.routing import logging_database
-from clickhouse_sim.sql.ddl.create import DerivedCreate
-from clickhouse_sim.sql.dispatch import is_read_only
-from clickhouse_sim.sql.insert import InsertSelect, InsertStatement
-from clickhouse_sim.sql.request import StatementObserver
-from clickhouse_sim.sql.select import Query
+from clickhouse_sim.sql.execute.database.routing import logging_database
+from clickhouse_sim.sql.execute.dispatch import is_read_only
+from clickhouse_sim.sql.execute.request import StatementObserver
+from clickhouse_sim.sql.execute.temporary_routing import is_temporary
+from clickhouse_sim.sql.query.select import Query
 from clickhouse_sim.sql.servers import Servers
-from clickhouse_sim.sql.session import ContextChange
-from clickhouse_sim.sql.statements import Parsed
-from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
-from clickhouse_sim.sql.temporary.routing import is_temporary
+from clickhouse_sim.sql.session.session import ContextChange
+from clickhouse_sim.sql.session.temporary.names import TEMPORARY_DATABASE
+from clickhouse_sim.sql.statements.create.create import DerivedCreate
+from clickhouse_sim.sql.statements.insert.insert import InsertSelect, InsertStatement
+from clickhouse_sim.sql.statements.parse import Parsed
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.testing.replica_host import ReplicaHost
 from clickhouse_sim.testing.replica_set import ReplicaSet

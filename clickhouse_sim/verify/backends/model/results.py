@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect
 from clickhouse_sim.faults.results import cut_short, queries, with_ties_ordered
-from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.select import Query
-from clickhouse_sim.sql.statements import Parsed
+from clickhouse_sim.sql.query.select import Query
+from clickhouse_sim.sql.statements.parse import Parsed
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.history.schedule import Conditions, Reversal
 from clickhouse_sim.verify.history.statements import History, Statement
 from replica.api.commands import CreatePlainView

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 import pyarrow as pa
 
-from clickhouse_sim.sql.mirror.objects import Parts
-from clickhouse_sim.sql.query.sources import ClusterSource, Storage, parts_in
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.query.mirror.objects import Parts
+from clickhouse_sim.sql.query.sources.sources import ClusterSource, Storage, parts_in
 from clickhouse_sim.sql.servers import Member, Servers
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.column_roles import mentions
 from replica.cluster.distributed.table import DistributedTable

@@ -17,10 +17,10 @@ import pyarrow as pa
 
 from clickhouse_sim.access.redaction import SEEN
 from clickhouse_sim.faults.catalog import FAULTS, Kind
-from clickhouse_sim.sql.ddl.create import DerivedCreate
-from clickhouse_sim.sql.ddl_wait import with_inner_settings
-from clickhouse_sim.sql.request import Client
-from clickhouse_sim.sql.statements import Parsed
+from clickhouse_sim.sql.execute.on_cluster.wait import with_inner_settings
+from clickhouse_sim.sql.execute.request import Client
+from clickhouse_sim.sql.statements.create.create import DerivedCreate
+from clickhouse_sim.sql.statements.parse import Parsed
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import move_on

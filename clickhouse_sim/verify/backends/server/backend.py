@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import cache, partial
 
 from clickhouse_sim.cluster.settings import LOOPBACK
-from clickhouse_sim.sql.query.definitions import quoted
+from clickhouse_sim.sql.query.mirror.definitions import quoted
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.balancer import address_variables

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.server.catalog import STREAM_ENGINES
 from clickhouse_sim.verify.backends.server.trial import Trial
 from clickhouse_sim.verify.report import Cause

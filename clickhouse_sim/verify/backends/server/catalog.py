@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from hashlib import sha256
 
-from clickhouse_sim.sql.query.definitions import quoted
-from clickhouse_sim.sql.references import TableName, references
+from clickhouse_sim.sql.query.mirror.definitions import quoted
+from clickhouse_sim.sql.text.references import TableName, references
 from clickhouse_sim.verify.backends.description import destinations, tables_in
 from clickhouse_sim.verify.backends.server.connection import Server, literals
 from replica.api.commands import ColumnDefinition

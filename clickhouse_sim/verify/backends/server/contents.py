@@ -10,9 +10,9 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from clickhouse_sim.formats.insert_data import read_insert_data
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.query.sources import GivenSource
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.query.sources.sources import GivenSource
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.column_roles import column_roles, key_sources
 from clickhouse_sim.verify.backends.description import describe, engines_in
 from clickhouse_sim.verify.backends.rows import read_rows, rows_in, select_values

@@ -11,12 +11,12 @@ from dataclasses import replace
 from clickhouse_sim.access.redaction import SEEN
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.faults.results import has_limit, may_break
-from clickhouse_sim.sql.context import CLICKHOUSE
-from clickhouse_sim.sql.query.definitions import quoted
-from clickhouse_sim.sql.query_settings import setting_type
-from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.script import StatementText, next_statement
-from clickhouse_sim.sql.statements import parse_statement
+from clickhouse_sim.sql.query.mirror.definitions import quoted
+from clickhouse_sim.sql.session.context import CLICKHOUSE
+from clickhouse_sim.sql.session.query_settings import setting_type
+from clickhouse_sim.sql.statements.parse import parse_statement
+from clickhouse_sim.sql.text.references import TableName
+from clickhouse_sim.sql.text.script import StatementText, next_statement
 from clickhouse_sim.verify.backends.description import Refusal, context_after, describe, has_nested_comment
 from clickhouse_sim.verify.backends.lag import BLOCKED_SECONDS
 from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Catalog

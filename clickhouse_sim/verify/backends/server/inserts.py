@@ -17,10 +17,10 @@ from typing import NamedTuple
 import pyarrow as pa
 
 from clickhouse_sim.formats.insert_data import read_insert_data
-from clickhouse_sim.sql.insert import row_source
-from clickhouse_sim.sql.query.definitions import quoted
-from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options, setting_type
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.query.mirror.definitions import quoted
+from clickhouse_sim.sql.session.query_settings import INSERT_SETTINGS, insert_options, setting_type
+from clickhouse_sim.sql.statements.insert.insert import row_source
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.description import Description, engines_in
 from clickhouse_sim.verify.backends.server.catalog import Catalog, Table
 from clickhouse_sim.verify.backends.server.proxy.request import Sample

@@ -8,8 +8,8 @@ from concurrent.futures import wait
 from functools import partial
 
 from clickhouse_sim.faults.catalog import Kind
-from clickhouse_sim.sql.query.definitions import quoted
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.query.mirror.definitions import quoted
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.description import Description
 from clickhouse_sim.verify.backends.lag import LagPolicy, Poll, alters_among
 from clickhouse_sim.verify.backends.server.catalog import Table

@@ -9,10 +9,10 @@ from dataclasses import replace
 
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.faults.catalog import Kind
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.lexer import tokens
-from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.text.lexer import tokens
+from clickhouse_sim.sql.text.references import TableName
+from clickhouse_sim.sql.text.script import split_script
 from clickhouse_sim.verify.backends.description import Description, context_after, describe, engines_in
 from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Ledger

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import Server, in_thread
 

@@ -10,9 +10,9 @@ from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
 from clickhouse_sim.access.redaction import redacted
-from clickhouse_sim.sql.context import Context, Profile
-from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.script import next_statement
+from clickhouse_sim.sql.session.context import Context, Profile
+from clickhouse_sim.sql.text.references import TableName
+from clickhouse_sim.sql.text.script import next_statement
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import move_on
 from clickhouse_sim.verify.backends.clock.recorder import ScopeRecorder

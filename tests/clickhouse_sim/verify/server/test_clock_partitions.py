@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.sql.text.script import split_script
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.clock.partitions import clock_partitions
 from clickhouse_sim.verify.backends.model.backend import ModelBackend

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from clickhouse_driver import Client, errors
 
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.server.lag import Lag
 from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
 from clickhouse_sim.verify.options import BadOptions

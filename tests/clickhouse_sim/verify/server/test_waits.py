@@ -2,7 +2,7 @@
 
 import pytest
 
-from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.verify.backends.description import describe
 from clickhouse_sim.verify.backends.server.waits import awaited_count
 

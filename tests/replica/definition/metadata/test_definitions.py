@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError, IncompatibleColumns, MetadataMismatch
 from replica.definition.metadata.create_statement import canonical, create_table_query, laid_out

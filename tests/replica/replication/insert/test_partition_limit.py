@@ -6,7 +6,7 @@ import pytest
 
 from clickhouse_sim.simulation.model.client_history import rows_of
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
-from clickhouse_sim.sql.query_settings import insert_options
+from clickhouse_sim.sql.session.query_settings import insert_options
 from replica.api.errors import TooManyParts
 
 

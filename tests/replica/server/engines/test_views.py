@@ -8,7 +8,7 @@ from dataclasses import replace
 import pyarrow as pa
 import pytest
 
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import (
     BlockOutcome,
     ColumnDefinition,

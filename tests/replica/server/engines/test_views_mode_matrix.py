@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import CreateTable, DeduplicateInsert, Engine, InsertOptions
 from tests.support.cluster import Cluster, definition, rows
 

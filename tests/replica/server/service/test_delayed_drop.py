@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
-from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import DropReplica, DropTable
 from replica.api.errors import ReplicaAlreadyExists
 from tests.support.cluster import keys_of

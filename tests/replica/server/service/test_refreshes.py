@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from clickhouse_sim.sql.ddl.refresh import parse_refresh
+from clickhouse_sim.sql.statements.create.refresh import parse_refresh
 from replica.api.errors import BadArguments, NotImplementedInModel, RefreshFailed, UnknownSetting
 from replica.definition.sql_engine.syntax import children, parse
 from replica.replication.refresh.schedule import completed_slot, next_slot

@@ -14,8 +14,8 @@ from pathlib import PurePosixPath
 import psutil
 
 from clickhouse_sim.access.redaction import hide
-from clickhouse_sim.sql.query.definitions import quoted
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.query.mirror.definitions import quoted
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.connection import CATALOGS, Server, literals
 from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Ledger, Object, table_claim

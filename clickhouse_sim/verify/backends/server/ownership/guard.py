@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
 from clickhouse_sim.faults.catalog import Kind
-from clickhouse_sim.sql.context import name_at
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.session.context import name_at
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.description import (
     Description,
     Refusal,

@@ -12,8 +12,8 @@ from enum import StrEnum
 from functools import partial
 from typing import NamedTuple
 
-from clickhouse_sim.sql.query.definitions import quoted
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.query.mirror.definitions import quoted
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.catalog import Catalog, Table, has_definition
 from clickhouse_sim.verify.backends.server.connection import Server, literals

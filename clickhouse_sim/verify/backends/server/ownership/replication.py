@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import PurePosixPath
 
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.catalog import Table
 from clickhouse_sim.verify.backends.server.connection import Server

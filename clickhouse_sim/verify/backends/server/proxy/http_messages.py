@@ -11,7 +11,7 @@ import h11
 from clickhouse_sim.endpoints.compressed_blocks import decompress_blocks
 from clickhouse_sim.endpoints.http.encodings import decoded
 from clickhouse_sim.formats.chunked_file import as_file
-from clickhouse_sim.sql.script import next_statement
+from clickhouse_sim.sql.text.script import next_statement
 from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.proxy.request import Sink, Wire
 from replica.api.errors import CannotReadAllData, SqlSyntaxError

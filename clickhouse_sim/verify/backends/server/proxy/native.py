@@ -14,7 +14,7 @@ from clickhouse_sim.endpoints.native.protocol import ClientPacket, ServerPacket
 from clickhouse_sim.formats.native.binary import Reader, strings, varints
 from clickhouse_sim.formats.native.block import Block, read_block
 from clickhouse_sim.formats.native.revisions import Since
-from clickhouse_sim.sql.script import next_statement
+from clickhouse_sim.sql.text.script import next_statement
 from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.connection import Server
 from clickhouse_sim.verify.backends.server.proxy import native_packets as packets

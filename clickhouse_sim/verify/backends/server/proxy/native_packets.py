@@ -14,7 +14,7 @@ from clickhouse_sim.formats.native.binary import Reader, strings, varints
 from clickhouse_sim.formats.native.block import Block, blocks_in, read_block, read_block_size, read_column_name
 from clickhouse_sim.formats.native.layouts import skip_column
 from clickhouse_sim.formats.native.revisions import OLDEST_REVISION, Since
-from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.description import Refusal
 from clickhouse_sim.verify.backends.server.connection import Server, server_error
 from clickhouse_sim.verify.backends.server.proxy.request import Sink, Wire

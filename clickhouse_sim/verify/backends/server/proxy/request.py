@@ -14,8 +14,8 @@ from typing import IO, Protocol
 import xxhash
 
 from clickhouse_sim.formats.chunked_file import CHUNK_BYTES, chunks_of
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.request import Client
+from clickhouse_sim.sql.execute.request import Client
+from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.verify.backends.server.connection import Server
 from replica.api.errors import ClickHouseError
 

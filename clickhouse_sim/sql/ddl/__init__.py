@@ -1,1 +1,0 @@
-"""CREATE and DROP: from syntax trees to commands."""

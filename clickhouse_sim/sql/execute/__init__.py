@@ -1,0 +1,1 @@
+"""Run statements on a server. Start at `request.py`, which calls `dispatch.py`."""

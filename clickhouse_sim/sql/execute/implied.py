@@ -1,0 +1,135 @@
+"""Which servers run a statement of `chsim sql` that has neither ON CLUSTER nor --replica.
+
+These are direct requests to the running servers. They do not use the DDL queue.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+
+from clickhouse_sim.sql.servers import Member, Replica, Servers
+from clickhouse_sim.sql.statements.alter.alter import is_logged
+from replica.api.commands import (
+    AlterSettings,
+    AlterTable,
+    AttachPartition,
+    CreateDatabase,
+    Definition,
+    DescribeStorage,
+    DropDatabase,
+    DropDetached,
+    DropPartition,
+    DropTable,
+    FetchPartition,
+    ListTables,
+    ModifyQuery,
+    ModifyRefresh,
+    MovePartition,
+    Mutate,
+    NameCommand,
+    OptimizeTable,
+    PartitionCommand,
+    ReplacePartition,
+)
+from replica.api.commands.entities import EntityCommand
+from replica.api.errors import NetworkError
+
+CatalogChange = (
+    Definition
+    | DropTable
+    | AlterSettings
+    | AlterTable
+    | ModifyQuery
+    | ModifyRefresh
+    | CreateDatabase
+    | DropDatabase
+    | NameCommand
+    | EntityCommand
+)
+"""Commands that change one server's catalog. Only an AlterTable can also be replicated."""
+
+Logged = PartitionCommand | Mutate | OptimizeTable
+"""Commands that reach the other replicas of a replicated table through its log."""
+
+
+@dataclass(frozen=True, slots=True)
+class SomeServers:
+    """Some servers of a cluster, as seen from `origin`. See `Servers`."""
+
+    servers: Servers
+    origin: Member
+    listed: Sequence[Member]
+
+    def local(self) -> Member:
+        return self.origin
+
+    def members(self) -> Sequence[Member]:
+        return self.listed
+
+    def connect(self, member: Member) -> AbstractContextManager[Replica]:
+        return self.servers.connect(member)
+
+
+def logged_table(command: object, server: Replica) -> tuple[str, str] | None:
+    """Return the table through whose log the command reaches the other replicas, if there is one."""
+    if isinstance(command, AlterTable) and is_logged(command):
+        forwarders: tuple[str, ...] = ("Alias",)  # a view's columns are its own
+    elif isinstance(command, Logged) and not isinstance(command, DropDetached | FetchPartition):
+        forwarders = ("Alias", "MaterializedView")
+    else:
+        return None
+    name = (command.database, command.table)
+    engine = next(
+        (row["engine"] for row in server.execute(ListTables()) if (row["database"], row["name"]) == name), ""
+    )
+    return (
+        name if engine.startswith("Replicated") or (engine in forwarders and is_replicated(server, *name)) else None
+    )
+
+
+def is_replicated(server: Replica, database: str, table: str) -> bool:
+    """Return whether the rows of a table or view are stored in a replicated table."""
+    return bool(server.execute(DescribeStorage(database, table))[0]["engine"].startswith("Replicated"))
+
+
+def is_for_all_shards(command: object, servers: Servers) -> bool:
+    """Return whether a command changes the rows of a sharded cluster. A part, unlike a partition, is on one shard."""
+    is_about_rows = isinstance(command, Mutate | OptimizeTable | DropPartition | ReplacePartition | MovePartition)
+    return (is_about_rows or (isinstance(command, AttachPartition) and not command.part)) and is_sharded(servers)
+
+
+def is_sharded(servers: Servers) -> bool:
+    return len({each.shard for each in servers.members()}) > 1
+
+
+def one_per_shard(servers: Servers) -> list[Member]:
+    """Return a running server of each shard, the local one first. Raises NetworkError if a shard has none."""
+    members, chosen = servers.members(), {servers.local().shard: servers.local()}
+    for each in members:
+        if each.address:
+            chosen.setdefault(each.shard, each)
+    if missing := sorted({each.shard for each in members} - chosen.keys()):
+        raise NetworkError(
+            f"No replica of shard {', '.join(missing)} is running, so nothing was done. Start one, or add "
+            "ON CLUSTER default to queue the statement, or use --replica for one shard"
+        )
+    return list(chosen.values())
+
+
+def one_per_log(servers: Servers, database: str, table: str) -> list[Member]:
+    """Return a server for each log of a replicated table. Without {shard} in its path, all shards have one log."""
+    if not is_sharded(servers):
+        return [servers.local()]
+    firsts = one_per_shard(servers)
+    chosen: dict[str, Member] = {}
+    covered = set()
+    for member in dict.fromkeys([*firsts, *(each for each in servers.members() if each.address)]):
+        with servers.connect(member) as replica:
+            rows = replica.scan("system", "replicas", ["database", "table", "zookeeper_path"]).to_pylist()
+        for row in rows:
+            if (row["database"], row["table"]) == (database, table):
+                chosen.setdefault(row["zookeeper_path"], member)
+                covered.add(member.shard)
+    return [*chosen.values(), *(each for each in firsts if each.shard not in covered)]

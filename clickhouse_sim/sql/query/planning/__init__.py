@@ -1,0 +1,1 @@
+"""Find what a query reads, and have the mirror hold that much."""

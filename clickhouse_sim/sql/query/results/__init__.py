@@ -1,0 +1,1 @@
+"""The rows of a query, as formatted text, Native blocks or Python values."""

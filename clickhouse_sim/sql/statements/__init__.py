@@ -1,0 +1,1 @@
+"""Turn syntax trees into the steps that the dispatcher runs, by family of statements. Start at `parse.py`."""

@@ -1,0 +1,1 @@
+"""ALTER, mutations and OPTIMIZE: statements that change an existing table."""

@@ -1,0 +1,1 @@
+"""CREATE: tables, views, dictionaries, functions and access entities."""

@@ -1,0 +1,1 @@
+"""INSERT: its target, its settings and the source of its rows."""

@@ -1,0 +1,1 @@
+"""SHOW, DESCRIBE, EXISTS and CHECK GRANT: questions about the catalog."""
