@@ -13,7 +13,7 @@ from benchmarks.our_services import OurService
 from benchmarks.processes import NotMeasured
 from benchmarks.zookeeper import ZooKeeper, packets_received
 from clickhouse_sim.client.flight import EndpointClient
-from clickhouse_sim.sql.statements.run import run_on_each
+from clickhouse_sim.sql.execute.results import run_on_each
 from replica.api.commands import ColumnDefinition, CreateTable, InsertStatus
 
 # Nor are there any in the ClickHouse beside: what is measured is inserts and fetches.

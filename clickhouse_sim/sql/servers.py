@@ -10,7 +10,12 @@ from typing import Any, Protocol
 import pyarrow as pa
 
 from coordinator.primitives.addresses import split_address
-from replica.api.commands import BlockOutcome, Command, InsertOptions
+from replica.api.commands import (
+    BlockOutcome,
+    Command,
+    InsertOptions,
+    ListTables,
+)
 
 
 class BlockSink(Protocol):
@@ -85,3 +90,7 @@ class OneServer:
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         return nullcontext(self.replica)
+
+
+def has_table(client: Replica, database: str, table: str) -> bool:
+    return any((row["database"], row["name"]) == (database, table) for row in client.execute(ListTables()))

@@ -48,7 +48,7 @@ UNUSED = {
     "parts": OF_DATA | {"kazoo"},
     "sql SELECT(1)": OF_ZNODES | OF_DATA - {"numpy"},
     "insert t rows.csv": OF_ZNODES
-    | {"clickhouse_sim.sql.statements.run", "clickhouse_sim.sql.query.planning.staging"},
+    | {"clickhouse_sim.sql.query.planning.staging"},
 }
 ENDLESS = "SELECT count() FROM numbers(1000000000000) WHERE sipHash64(number) = 1"
 

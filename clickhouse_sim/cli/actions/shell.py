@@ -18,8 +18,7 @@ from clickhouse_sim.cli.output.messages import complain, narrate
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.errors import ClusterError
-from clickhouse_sim.sql.query.select import parse_select
-from clickhouse_sim.sql.statements.run import answer
+from clickhouse_sim.sql.query.select import answer, parse_select
 from clickhouse_sim.sql.text.lexer import tokens
 from clickhouse_sim.terminal.escaping import printable
 from replica.api.errors import ClickHouseError, SqlSyntaxError

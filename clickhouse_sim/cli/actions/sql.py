@@ -40,10 +40,10 @@ from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.servers import BlockSink, Member
 from clickhouse_sim.sql.session.context import cli_profile
 from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.statements.alter.optimize import OPTIMIZE_COLUMNS
 from clickhouse_sim.sql.statements.create.functions import stored_functions
 from clickhouse_sim.sql.statements.insert.insert import InsertStatement
 from clickhouse_sim.sql.statements.parse import Parsed, first_words, parse_script
-from clickhouse_sim.sql.statements.run import OPTIMIZE_COLUMNS
 from clickhouse_sim.terminal.standard_streams import standard_input
 from replica.api.commands import (
     BlockOutcome,

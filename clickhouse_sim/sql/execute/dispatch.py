@@ -25,34 +25,55 @@ from clickhouse_sim.sql.execute.implied import (
 from clickhouse_sim.sql.execute.new_definition import check_definition
 from clickhouse_sim.sql.execute.on_cluster.statement import cluster_members, run_on_cluster
 from clickhouse_sim.sql.execute.replacement import dropped_on_failure, lacking, replacement
-from clickhouse_sim.sql.execute.results import Executed, ExecutedOnCluster, PendingInsert, Result
+from clickhouse_sim.sql.execute.results import (
+    DdlOutcome,
+    Executed,
+    ExecutedOnCluster,
+    PendingInsert,
+    Result,
+    RowCheck,
+    run_on_each,
+)
 from clickhouse_sim.sql.execute.temporary_routing import SessionServers, is_temporary
 from clickhouse_sim.sql.query.columns import select_columns, with_pretty_types
 from clickhouse_sim.sql.query.results.answer import Answer
 from clickhouse_sim.sql.query.results.result import QueryResult
-from clickhouse_sim.sql.query.select import Query
+from clickhouse_sim.sql.query.select import Query, result_of
 from clickhouse_sim.sql.query.sources.cluster_names import check_cluster, use_cluster
 from clickhouse_sim.sql.query.sources.sources import SYSTEM, GivenSource
 from clickhouse_sim.sql.query.sources.system_views import constant_select
-from clickhouse_sim.sql.servers import Member, Replica, Servers
+from clickhouse_sim.sql.servers import Member, Replica, Servers, has_table
 from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.session import ContextChange, Session
 from clickhouse_sim.sql.session.setting_rules import for_fixed_rows
-from clickhouse_sim.sql.statements import run
 from clickhouse_sim.sql.statements.alter.alter import check_modify_query
 from clickhouse_sim.sql.statements.alter.initiator_constants import with_initiator_constants
 from clickhouse_sim.sql.statements.alter.mutations import KillMutations, check_lightweight_update
-from clickhouse_sim.sql.statements.alter.optimize import Optimization
+from clickhouse_sim.sql.statements.alter.optimize import Optimization, optimize_command
 from clickhouse_sim.sql.statements.cloud import sync_sources
 from clickhouse_sim.sql.statements.create.create import DerivedCreate
-from clickhouse_sim.sql.statements.insert.insert import ClientBlocks, InsertSelect, InsertStatement, parse_insert
+from clickhouse_sim.sql.statements.insert.insert import (
+    ClientBlocks,
+    InsertSelect,
+    InsertStatement,
+    inserted_blocks,
+    parse_insert,
+)
 from clickhouse_sim.sql.statements.insert.sharded import as_one_statement, per_shard
 from clickhouse_sim.sql.statements.insert.target import queued_only_if_small, schema_of
 from clickhouse_sim.sql.statements.kill_query import KillQueries, check_noop
 from clickhouse_sim.sql.statements.parse import Parsed, Statement
 from clickhouse_sim.sql.statements.show.check_grant import CheckGrant, check_grant
-from clickhouse_sim.sql.statements.show.show import DescribeQuery, ExistsTable, Question, ShowTables
+from clickhouse_sim.sql.statements.show.show import (
+    DescribeQuery,
+    ExistsTable,
+    Question,
+    ShowTables,
+    describe,
+    exists,
+    show_tables,
+)
 from clickhouse_sim.sql.statements.show.subcolumns import with_subcolumns
 from clickhouse_sim.sql.statements.tables import run_check
 from clickhouse_sim.sql.text.references import identifier
@@ -184,7 +205,7 @@ class Dispatcher:
             self.require_database(step.database or "default")
             self.session.context = step.applied_to(self.session.context)
         elif isinstance(step, Query):
-            yield run.result_of(step, self._servers, self.cancellation)
+            yield result_of(step, self._servers, self.cancellation)
         elif isinstance(step, Question | Kill):
             found = self._kill(step, parsed) if isinstance(step, Kill) else self._answer(step, parsed)
             if isinstance(step, DescribeTable | DescribeQuery):
@@ -215,27 +236,25 @@ class Dispatcher:
             match step:
                 case ShowTables():
                     self.require_database(step.database)
-                    return run.show_tables(step.database, replica)
+                    return show_tables(step.database, replica)
                 case CheckTable():
                     return run_check(step, replica, parsed.context)
                 case CheckGrant():
                     return check_grant(step, replica)
                 case ExistsTable():
-                    return run.exists(step, replica)
+                    return exists(step, replica)
                 case DescribeQuery():
                     columns = select_columns(step.select, parsed.context, replica)
                     return Answer(_DESCRIBE_COLUMNS, tuple((each.name, each.type, *[""] * 5) for each in columns))
                 case DescribeTable():
-                    return run.describe(replace(step, full=True), replica)
-            return run.describe(step, replica)
+                    return describe(replace(step, full=True), replica)
+            return describe(step, replica)
 
     def _insert(self, step: InsertStatement, query_id: str, memory: Reservation) -> Iterator[PendingInsert]:
         for each, servers in per_shard(step, self._servers):
             with servers.connect(servers.local()) as replica:
                 schema = schema_of(replica, each.database, each.table)
-                with closing(
-                    run.inserted_blocks(each, schema, servers, self.data, self.cancellation, memory)
-                ) as blocks:
+                with closing(inserted_blocks(each, schema, servers, self.data, self.cancellation, memory)) as blocks:
                     options = replace(each.options, query_id=query_id)
                     rows = as_one_statement(each, servers, *queued_only_if_small(options, blocks))
                     yield PendingInsert(replica, each.database, each.table, *rows)
@@ -244,7 +263,7 @@ class Dispatcher:
         with self._local() as replica:
             definition = step.resolve(replica)
             name = (definition.database, definition.table)
-            fills = step.fill_select and not (definition.if_not_exists and run.has_table(replica, *name))
+            fills = step.fill_select and not (definition.if_not_exists and has_table(replica, *name))
             selected = select_columns(step.fill_select, parsed.context, replica) if fills else []
         if not fills:
             yield self._command(definition, parsed)
@@ -262,7 +281,7 @@ class Dispatcher:
         blocks = {}
         for member in one_per_shard(servers):
             source = SomeServers(self._servers, member, self._servers.members())
-            with closing(run.inserted_blocks(insert, schema, source, self.data, self.cancellation, memory)) as rows:
+            with closing(inserted_blocks(insert, schema, source, self.data, self.cancellation, memory)) as rows:
                 blocks[member.shard] = memory.kept(rows)
         if creates_first:
             yield from _fill(definition, servers, insert.options, blocks)
@@ -281,14 +300,14 @@ class Dispatcher:
         with replacement(definition, str(self.new_uuid()), servers, scope) as temporary:
             yield from _fill(temporary, servers, insert.options, blocks)
         if parsed.context.profile.ddl_on_cluster:
-            outcomes = [run.DdlOutcome(each.name, None) for each in scope if each.address]
+            outcomes = [DdlOutcome(each.name, None) for each in scope if each.address]
             yield ExecutedOnCluster(definition, outcomes, [each.name for each in scope if not each.address])
         else:
             yield Executed(definition, [])
 
     def _mutate(self, step: Mutate, parsed: Parsed) -> Result:
         step = with_initiator_constants(
-            step, parsed.context, lambda query: run.result_of(query, self._servers, self.cancellation).answer()
+            step, parsed.context, lambda query: result_of(query, self._servers, self.cancellation).answer()
         )
         if self._implies_cluster(parsed) and is_sharded(self._servers):
             return self._command(step, parsed)  # it reports each server's outcome
@@ -321,12 +340,12 @@ class Dispatcher:
 
     def _optimize(self, step: Optimization, parsed: Parsed) -> Result:
         with self._local() as replica:
-            command = run.optimize_command(step, replica)
+            command = optimize_command(step, replica)
         must_merge = parsed.context.is_on("optimize_throw_if_noop")
         return self._command(command, parsed, _require_merge if must_merge else lambda rows: None)
 
     def _command(
-        self, command: Command, parsed: Parsed, check: run.RowCheck = lambda rows: None
+        self, command: Command, parsed: Parsed, check: RowCheck = lambda rows: None
     ) -> Executed | ExecutedOnCluster:
         if is_temporary(command):
             rows = self.session.temporary.execute(command)
@@ -349,7 +368,7 @@ class Dispatcher:
             clients = {
                 each.name: stack.enter_context(self._servers.connect(each)) for each in members if each.address
             }
-            outcomes = run.run_on_each(command, clients, check)
+            outcomes = run_on_each(command, clients, check)
         errors = [each.error for each in outcomes if each.error is not None]
         if len(errors) == len(outcomes):
             raise errors[0]

@@ -5,9 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from clickhouse_sim.sql.query.sources.cluster_names import check_cluster
-from clickhouse_sim.sql.servers import Replica
+from clickhouse_sim.sql.servers import Replica, has_table
 from clickhouse_sim.sql.session.query_settings import setting_type
-from clickhouse_sim.sql.statements import run
 from clickhouse_sim.sql.statements.create.tables import validation_settings
 from clickhouse_sim.sql.statements.create.views import check_view_select
 from clickhouse_sim.sql.statements.parse import Parsed
@@ -31,7 +30,7 @@ from replica.protocol.macros import as_engine_argument
 
 def check_definition(definition: Definition, parsed: Parsed, server: Replica, *, on_cluster: bool) -> None:
     """Raise ClickHouse's error, unless the table exists and will stay."""
-    if not definition.or_replace and run.has_table(server, definition.database, definition.table):
+    if not definition.or_replace and has_table(server, definition.database, definition.table):
         return
     if isinstance(definition, CreateTable):
         if not (on_cluster or definition.uuid):

@@ -6,8 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 
-from clickhouse_sim.sql.servers import Member, Replica, Servers
-from clickhouse_sim.sql.statements.run import has_table
+from clickhouse_sim.sql.servers import Member, Replica, Servers, has_table
 from replica.api.commands import CreateTable, Definition, DropTable, RenameTable, TableDefinition
 from replica.api.commands.tables import REPLACEMENT_PREFIX
 from replica.api.errors import ClickHouseError, TableAlreadyExists

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import chain, repeat
@@ -12,8 +12,8 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.servers import BlockSink, Replica
-from clickhouse_sim.sql.statements.run import DdlOutcome
 from replica.api.commands import Command, InsertOptions
+from replica.api.errors import ClickHouseError
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,3 +78,30 @@ class PendingInsert:
 
 
 Result = QueryResult | PendingInsert | Executed | ExecutedOnCluster | HostStatuses
+
+
+RowCheck = Callable[[Sequence[Mapping[str, Any]]], None]
+"""Raises ClickHouseError if the rows of a command mean that it failed."""
+
+
+@dataclass(frozen=True, slots=True)
+class DdlOutcome:
+    """The result of a statement on one replica. `error` is None if it succeeded."""
+
+    replica: str
+    error: ClickHouseError | None
+
+
+def run_on_each(
+    statement: Command, clients: Mapping[str, Replica], check: RowCheck = lambda rows: None
+) -> list[DdlOutcome]:
+    """Run a command on each replica in turn, continuing after errors."""
+    return [DdlOutcome(name, _error_of(client, statement, check)) for name, client in clients.items()]
+
+
+def _error_of(client: Replica, statement: Command, check: RowCheck) -> ClickHouseError | None:
+    try:
+        check(client.execute(statement))
+    except ClickHouseError as error:
+        return error
+    return None

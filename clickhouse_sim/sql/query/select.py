@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 
+from clickhouse_sim.sql.query.results.answer import Answer
 from clickhouse_sim.sql.query.results.constant_results import is_constant
 from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.query.sources.inner_settings import SEQUENTIAL
 from clickhouse_sim.sql.query.sources.sources import ClusterSource, Source
 from clickhouse_sim.sql.query.sources.znode_paths import ZOOKEEPER, path_expressions
+from clickhouse_sim.sql.servers import OneServer, Replica, Servers
 from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.query_settings import view_settings
@@ -85,3 +87,12 @@ def _outline(sql: str, database: str, tree: Node) -> tuple[Query, bool]:
         return query, False
     _OUTLINES[sql, database] = found = query, is_constant(tree)
     return found
+
+
+def result_of(query: Query, servers: Servers, cancellation: Cancellation) -> QueryResult:
+    return query.result(ClusterSource(servers, query.sequential_consistency), cancellation)
+
+
+def answer(query: Query, client: Replica) -> Answer:
+    """Run a query over the tables of one replica."""
+    return result_of(query, OneServer(client), Cancellation()).answer()

@@ -6,11 +6,10 @@ import time
 from dataclasses import dataclass
 
 from clickhouse_sim.sql.query.results.answer import Answer
-from clickhouse_sim.sql.query.select import Query, query_of
+from clickhouse_sim.sql.query.select import Query, answer, query_of
 from clickhouse_sim.sql.servers import Replica, Servers
 from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.context import Context
-from clickhouse_sim.sql.statements import run
 from replica.api.commands import KillQuery
 from replica.api.errors import error_class
 from replica.definition.sql_engine.syntax import Node, parse, to_sql
@@ -32,7 +31,7 @@ class KillQueries:
         rows: list[tuple[object, ...]] = []
         for member in [each for each in servers.members() if each.address] if on_cluster else [servers.local()]:
             with servers.connect(member) as replica:
-                found = [row for row in run.answer(self.query, replica).rows if row[0] != context.query_id]
+                found = [row for row in answer(self.query, replica).rows if row[0] != context.query_id]
                 if not self.test:
                     for row in found:
                         replica.execute(KillQuery(str(row[0])))

@@ -19,11 +19,10 @@ from benchmarks.zookeeper import ZooKeeper
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
-from clickhouse_sim.sql.statements.alter.optimize import Optimization
+from clickhouse_sim.sql.statements.alter.optimize import Optimization, optimize_command
 from clickhouse_sim.sql.statements.insert.insert import InsertValues
 from clickhouse_sim.sql.statements.insert.target import schema_of
 from clickhouse_sim.sql.statements.parse import parse_statements
-from clickhouse_sim.sql.statements.run import optimize_command
 from replica.api.commands import DropTable, InsertStatus
 from replica.api.errors import ClickHouseError, UnknownStatusOfInsert
 from replica.protocol.log_entry import LogEntry

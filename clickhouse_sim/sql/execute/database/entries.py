@@ -14,10 +14,9 @@ from clickhouse_sim.sql.query.columns import select_columns
 from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.context import Context, Profile
-from clickhouse_sim.sql.statements import run
 from clickhouse_sim.sql.statements.create.create import DerivedCreate
 from clickhouse_sim.sql.statements.create.functions import stored_functions
-from clickhouse_sim.sql.statements.insert.insert import InsertSelect, parse_insert
+from clickhouse_sim.sql.statements.insert.insert import InsertSelect, inserted_blocks, parse_insert
 from clickhouse_sim.sql.statements.parse import parse_statement
 from clickhouse_sim.sql.text.script import StatementText
 from replica.api.commands import Command, Definition, InsertOptions
@@ -67,7 +66,7 @@ def selected_rows(
     with servers.connect(servers.local()) as server:
         columns = getattr(definition, "columns", ()) or select_columns(step.fill_select, step.context, server)
     schema = TableSchema.from_definitions(columns)
-    with closing(run.inserted_blocks(insert, schema, servers, io.BytesIO(), cancellation, memory)) as blocks:
+    with closing(inserted_blocks(insert, schema, servers, io.BytesIO(), cancellation, memory)) as blocks:
         return memory.kept(blocks), insert.options
 
 

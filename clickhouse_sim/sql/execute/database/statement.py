@@ -23,17 +23,16 @@ from clickhouse_sim.sql.execute.on_cluster.wait import (
     skips_stopped,
     with_inner_settings,
 )
-from clickhouse_sim.sql.execute.results import ExecutedOnCluster, HostStatuses, PendingInsert, Result
+from clickhouse_sim.sql.execute.results import DdlOutcome, ExecutedOnCluster, HostStatuses, PendingInsert, Result
 from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.query.sources.sources import GivenSource
 from clickhouse_sim.sql.query.sources.system_views import constant_select
-from clickhouse_sim.sql.servers import Servers
+from clickhouse_sim.sql.servers import Servers, has_table
 from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.query_settings import amount
 from clickhouse_sim.sql.session.setting_rules import for_fixed_rows
 from clickhouse_sim.sql.statements.create.create import DerivedCreate
 from clickhouse_sim.sql.statements.parse import Parsed
-from clickhouse_sim.sql.statements.run import DdlOutcome, has_table
 from replica.api.commands import (
     AlterTable,
     Command,

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from clickhouse_sim.sql.execute.results import DdlOutcome
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.query_settings import amount, checked_settings
 from clickhouse_sim.sql.statements.parse import Parsed
-from clickhouse_sim.sql.statements.run import DdlOutcome
 from replica.api.commands import AwaitDdl
 from replica.api.errors import TimeoutExceeded
 from replica.cluster.ddl_queue.entry import ExecutionStatus

@@ -6,9 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import groupby
 
-from clickhouse_sim.sql.servers import Replica
+from clickhouse_sim.sql.servers import Replica, has_table
 from clickhouse_sim.sql.session.context import Context
-from clickhouse_sim.sql.statements import run
 from clickhouse_sim.sql.statements.alter.mutations import parse_mutation
 from clickhouse_sim.sql.statements.alter.partitions import alter_sync, inactive_timeout, parse_partition_action
 from clickhouse_sim.sql.statements.create.refresh import parse_refresh
@@ -16,6 +15,7 @@ from clickhouse_sim.sql.statements.create.tables import (
     apply_column_settings,
     qualify_lookups,
     refuse_session_zone,
+    stored_tree,
     validation_settings,
 )
 from clickhouse_sim.sql.statements.create.views import check_view_select, source_tables
@@ -127,5 +127,5 @@ def parse_index_statement(tree: Node, context: Context) -> list[AlterTable | Alt
 def check_modify_query(command: ModifyQuery, server: Replica) -> None:
     """Refuse a SELECT that only a refreshable view may have."""
     name = (command.database, command.table)
-    if run.has_table(server, *name) and "refresh_strategy" not in run.stored_tree(server, *name):
+    if has_table(server, *name) and "refresh_strategy" not in stored_tree(server, *name):
         check_view_select(parse(command.select))

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql.query.results.answer import Answer
-from clickhouse_sim.sql.query.select import Query, query_of
+from clickhouse_sim.sql.query.select import Query, answer, query_of
 from clickhouse_sim.sql.query.sources.server_functions import refuse_server_calls
-from clickhouse_sim.sql.servers import Replica
+from clickhouse_sim.sql.servers import Replica, has_table
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.setting_rules import refuse_settings
-from clickhouse_sim.sql.statements import run
 from clickhouse_sim.sql.statements.alter.partitions import alter_sync, inactive_timeout, sync_setting
+from clickhouse_sim.sql.statements.create.tables import stored_tree
 from clickhouse_sim.sql.text.references import qualify, references
 from replica.api.commands import KillMutation, KillPartMove, Mutate
 from replica.api.errors import NotImplementedInModel, SupportIsDisabled, error_with_code
@@ -58,7 +58,7 @@ class KillMutations:
             )
             return "unknown_status" if self.test else str(replica.execute(command)[0]["kill_status"])
 
-        rows = run.answer(self.query, replica).rows
+        rows = answer(self.query, replica).rows
         return Answer(self.columns, tuple((status(*map(str, row[:4])), *map(str, row)) for row in rows))
 
 
@@ -141,9 +141,9 @@ def check_lightweight_update(update: Mutate, context: Context, server: Replica) 
 
     The table defaults of Cloud are not known.
     """
-    if context.is_cloud or not run.has_table(server, update.database, update.table):
+    if context.is_cloud or not has_table(server, update.database, update.table):
         return
-    storage = run.stored_tree(server, update.database, update.table).get("storage", {})
+    storage = stored_tree(server, update.database, update.table).get("storage", {})
     engine = storage.get("engine", {}).get("name", "")
     if engine.endswith("MergeTree"):
         defaults = context.profile.configured.table_defaults(is_replicated=engine.startswith("Replicated"))

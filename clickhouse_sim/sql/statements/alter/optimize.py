@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql.query.columns import matched_columns
+from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.query_settings import amount
 from clickhouse_sim.sql.statements.alter.partitions import alter_sync, inactive_timeout, parse_partition
+from clickhouse_sim.sql.statements.insert.target import schema_of
 from replica.api.commands import OptimizeTable
 from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.definition.sql_engine.syntax import Node, children, to_sql, walk
@@ -60,3 +62,13 @@ def parse_optimize(tree: Node, context: Context) -> Optimization:
     if [each["type"] for each in listed] == ["Asterisk"] and not any("pattern" in node for node in nodes):
         return Optimization(command, names)
     return Optimization(command, matchers=", ".join(map(to_sql, listed)))
+
+
+OPTIMIZE_COLUMNS = ("partition_id", "new_part", "reason")
+
+
+def optimize_command(statement: Optimization, client: Replica) -> OptimizeTable:
+    command = statement.command
+    if statement.all_but is None and not statement.matchers:
+        return command
+    return statement.over(schema_of(client, command.database, command.table))

@@ -10,14 +10,13 @@ from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.query.sources.server_functions import refuse_server_calls
 from clickhouse_sim.sql.query.sources.sources import GivenSource
 from clickhouse_sim.sql.query.sources.system_views import is_built_in
-from clickhouse_sim.sql.servers import Replica
+from clickhouse_sim.sql.servers import Replica, has_table
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.setting_rules import refuse_settings
 from clickhouse_sim.sql.statements.cloud import replicate_engine
 from clickhouse_sim.sql.statements.create.declared import is_declared
 from clickhouse_sim.sql.statements.create.forwarders import parse_alias, parse_distributed
 from clickhouse_sim.sql.statements.create.special import JOIN_SETTINGS, SPECIAL_ENGINES, special_table
-from clickhouse_sim.sql.statements.run import has_table
 from clickhouse_sim.sql.text.references import TableName, is_lookup_call, qualify
 from replica.api.commands import (
     UNKNOWN_COLUMNS,
@@ -266,3 +265,8 @@ def _take_query_settings(tree: Node) -> dict[str, str]:
     }
     clause["changes"] = [each for each in clause.get("changes", []) if each["name"] not in taken]
     return {**taken, **settings_of(tree.get("settings_ast"))}
+
+
+def stored_tree(replica: Replica, database: str, table: str) -> Node:
+    """Return the syntax tree of a table's stored definition. Raises UnknownTable."""
+    return parse(replica.execute(ShowCreateTable(database, table))[0]["statement"])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field, replace
 from typing import BinaryIO
 
@@ -12,13 +12,22 @@ import pyarrow as pa
 from clickhouse_sim.formats.insert_data import listed_columns, read_insert_data, read_native_blocks
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.sql.query.columns import matched_columns
-from clickhouse_sim.sql.query.select import Query, query_of
+from clickhouse_sim.sql.query.select import Query, query_of, result_of
+from clickhouse_sim.sql.query.selected import selected_blocks
+from clickhouse_sim.sql.query.sources.sources import GivenSource
+from clickhouse_sim.sql.servers import Servers
+from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.query_settings import INSERT_SETTINGS, engine_settings, insert_options, view_settings
 from clickhouse_sim.sql.session.setting_rules import refuse_settings
 from clickhouse_sim.sql.text.references import Reference, TableName, identifier
-from replica.api.commands import ColumnDefinition, InsertOptions, RowSource
+from replica.api.commands import (
+    ColumnDefinition,
+    InsertOptions,
+    RowSource,
+)
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
+from replica.definition.expression.engine_evaluator import looked_up
 from replica.definition.metadata.releases import OWN_ASYNC_IDS, is_before
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.rows import describe
@@ -175,3 +184,30 @@ def row_source(select: Node) -> RowSource:
     """Only ORDER BY ALL makes a retry return the same rows in the same order (InterpreterInsertQuery.cpp)."""
     is_stable = [branch.get("order_by_all") for branch in children(select, "list_of_selects")] == [True]
     return RowSource.STABLE_SELECT if is_stable else RowSource.UNSTABLE_SELECT
+
+
+def inserted_blocks(
+    statement: InsertStatement,
+    schema: TableSchema,
+    servers: Servers,
+    data: BinaryIO | ClientBlocks,
+    cancellation: Cancellation,
+    memory: Reservation | None = None,
+) -> Generator[pa.Table]:
+    memory = memory or Reservation()
+    if not isinstance(statement, InsertSelect):
+        yield from statement.blocks(schema, data, memory)
+        return
+    context = statement.query.context
+    result = result_of(statement.query, servers, cancellation)
+    if statement.input is not None:
+        given, structure = statement.input
+        blocks = memory.kept(given.blocks(structure, data, memory))
+        rows = pa.concat_tables([structure.arrow_schema.empty_table(), *blocks])
+        result = replace(result, source=GivenSource({INPUT: (rows, structure)}, result.source))
+    # The size of a row decides where blocks end, and so their deduplication ids.
+    with result.staged(looked_up(schema), keeps_blocks=True) as (connection, sql):
+        settings, strict = engine_settings(context.effective_settings), context.profile.strict_input
+        yield from selected_blocks(
+            connection, sql, schema, statement.listed(schema), settings, strict=strict, memory=memory
+        )

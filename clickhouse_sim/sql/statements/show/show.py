@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from clickhouse_sim.sql.query.results.answer import Answer
 from clickhouse_sim.sql.query.select import Query, query_of
 from clickhouse_sim.sql.query.sources.system_views import (
     CLUSTERS,
@@ -14,12 +15,13 @@ from clickhouse_sim.sql.query.sources.system_views import (
     SETTINGS,
     constant_select,
 )
+from clickhouse_sim.sql.servers import Replica, has_table
 from clickhouse_sim.sql.session.context import Context, name_at
 from clickhouse_sim.sql.session.query_settings import canonical_name
 from clickhouse_sim.sql.session.setting_rules import refuse_settings
 from clickhouse_sim.sql.statements.show.check_grant import CheckGrant
 from clickhouse_sim.sql.text.references import TableName
-from replica.api.commands import CheckTable, DescribeTable, ShowCreateTable
+from replica.api.commands import CheckTable, DescribeTable, ListTables, ShowCreateTable
 from replica.api.errors import NotImplementedInModel
 from replica.definition.sql_engine.syntax import Node, children, formatted, name_parts, parse, to_sql
 from replica.protocol.quoting import string_literal
@@ -177,3 +179,20 @@ def _listing(tree: Node, context: Context) -> tuple[str, str]:
         raise NotImplementedInModel(f"SHOW {other[0].upper()} is not supported")
     columns = "name, engine" if tree.get("full") else "name"
     return f"SELECT {columns} FROM system.tables WHERE database = {database}", "name"
+
+
+def show_tables(database: str, client: Replica) -> Answer:
+    """Return the names of a database's tables."""
+    names = sorted(row["name"] for row in client.execute(ListTables()) if row["database"] == database)
+    return Answer(("name",), tuple((name,) for name in names))
+
+
+def exists(statement: ExistsTable, client: Replica) -> Answer:
+    """Return 1 if the server has the table, and 0 otherwise."""
+    return Answer(("result",), ((int(has_table(client, statement.database, statement.table)),),))
+
+
+def describe(statement: DescribeTable | ShowCreateTable, client: Replica) -> Answer:
+    """Return one row for each column of a table, or the one row of SHOW CREATE."""
+    rows = client.execute(statement)
+    return Answer(tuple(rows[0]), tuple(tuple(row.values()) for row in rows))

@@ -15,9 +15,9 @@ import pytest
 from clickhouse_sim.sql.query.view_select import ViewEngine
 from clickhouse_sim.sql.servers import OneServer
 from clickhouse_sim.sql.session.cancellation import Cancellation
+from clickhouse_sim.sql.statements.insert.insert import inserted_blocks
 from clickhouse_sim.sql.statements.insert.target import schema_of
 from clickhouse_sim.sql.statements.parse import parse_statements
-from clickhouse_sim.sql.statements.run import inserted_blocks
 from replica.api.commands import ColumnDefinition, DescribeTable
 from replica.api.errors import ValueIsOutOfRangeOfDataType
 from replica.schema import TableSchema, conform
