@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from os import PathLike
 
-    from clickhouse_sim.testing.cluster import ThrowawayCluster
+    from clickhouse_sim.throwaway.cluster import ThrowawayCluster
     from clickhouse_sim.verify.coverage import Verdict
     from clickhouse_sim.verify.options import BadOptions
     from clickhouse_sim.verify.report import Report
@@ -24,7 +24,7 @@ __all__ = ["BadOptions", "Report", "ThrowawayCluster", "Verdict", "verify"]
 _MODULE_OF = {
     "BadOptions": "verify.options",
     "Report": "verify.report",
-    "ThrowawayCluster": "testing.cluster",
+    "ThrowawayCluster": "throwaway.cluster",
     "Verdict": "verify.report",
 }
 

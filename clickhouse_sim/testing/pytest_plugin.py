@@ -15,7 +15,7 @@ import pytest
 from clickhouse_sim._imports import Finder, PlainFinder, name_clash
 
 if TYPE_CHECKING:
-    from clickhouse_sim.testing.cluster import ThrowawayCluster
+    from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 
 
 # pytest rewrites the assertions of every module that is installed with a plugin, which takes seconds for ours.
@@ -79,7 +79,7 @@ def chsim_cluster(request: pytest.FixtureRequest) -> Iterator[ThrowawayCluster]:
     """
     if clash := name_clash():
         pytest.fail(clash, pytrace=False)
-    from clickhouse_sim.testing.cluster import ThrowawayCluster
+    from clickhouse_sim.throwaway.cluster import ThrowawayCluster
     from replica.api.errors import ClickHouseError
 
     try:

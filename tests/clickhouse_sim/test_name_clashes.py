@@ -55,7 +55,7 @@ def test_other_tests_pass_and_the_fixture_names_the_file(tmp_path, file, command
     assert f"needs its own package `{name}`, but {tmp_path / file} has that name" in done.stdout
 
 
-@pytest.mark.parametrize("module", ["clickhouse_sim.testing", "clickhouse_sim.testing.cluster"])
+@pytest.mark.parametrize("module", ["clickhouse_sim.testing", "clickhouse_sim.throwaway.cluster"])
 def test_importing_the_cluster_names_the_file(tmp_path, module):
     write(tmp_path, BROKEN, "replica.py")
     done = run(tmp_path, sys.executable, "-c", f"from {module} import ThrowawayCluster")

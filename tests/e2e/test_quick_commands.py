@@ -47,8 +47,7 @@ UNUSED = {
     "znodes": OF_DATA | {"pyarrow"},
     "parts": OF_DATA | {"kazoo"},
     "sql SELECT(1)": OF_ZNODES | OF_DATA - {"numpy"},
-    "insert t rows.csv": OF_ZNODES
-    | {"clickhouse_sim.sql.query.planning.staging"},
+    "insert t rows.csv": OF_ZNODES | {"clickhouse_sim.sql.query.planning.staging"},
 }
 ENDLESS = "SELECT count() FROM numbers(1000000000000) WHERE sipHash64(number) = 1"
 

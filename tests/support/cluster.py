@@ -26,7 +26,7 @@ from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from clickhouse_sim.sql.query.view_select import ViewEngine
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.session.context import CLI, Profile
-from clickhouse_sim.testing.cluster import run_script
+from clickhouse_sim.throwaway.cluster import run_script
 from coordinator.api import Session
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator

@@ -19,8 +19,8 @@ from clickhouse_sim.cli.main import main
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.processes import ProcessId, start_of
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
-from clickhouse_sim.testing.replica_host import ReplicaHost, owned_task
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.throwaway.replica_host import ReplicaHost, owned_task
+from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from coordinator.api import Session
 from coordinator.clients.kazoo_client import KazooCoordinator
 from coordinator.clients.local_client import LocalCoordinator

@@ -6,7 +6,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.model.contents import read_tables
 from clickhouse_sim.verify.backends.model.expectations import check_options, check_stated
 from clickhouse_sim.verify.history.tables import Stated

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.model import contents
 
 COLUMNS = "(k UInt8, p UInt8, v UInt8, d UInt8, n UInt32, s LowCardinality(Nullable(String)), t DateTime64(3))"

@@ -11,7 +11,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from replica.server.service.server import Server
 
 COLUMNS = "k Int64, v String DEFAULT 'initiator'"

@@ -10,7 +10,7 @@ from functools import partial
 
 from clickhouse_sim.sql.query.select import Query
 from clickhouse_sim.sql.statements.parse import parse_statements
-from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.balancer import address_variables

@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.query.sources.sources import ClusterSource, GivenSource, Storage
 from clickhouse_sim.sql.text.references import TableName
-from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.column_roles import column_roles, key_sources
 from clickhouse_sim.verify.backends.model.declared import declarations, replaced_tables
 from clickhouse_sim.verify.backends.model.shards import (

@@ -9,7 +9,7 @@ import asyncio
 from collections import defaultdict
 from contextlib import suppress
 
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from clickhouse_sim.verify.history.statements import Statement
 from replica.api.fault_points import ConnectionDropped
 from replica.protocol.znodes import sequence_number

@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from clickhouse_sim.testing.replica_host import ReplicaHost
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.throwaway.replica_host import ReplicaHost
+from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError
 from replica.replication.quorum.failure import give_up_quorum

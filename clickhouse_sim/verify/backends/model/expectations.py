@@ -17,7 +17,7 @@ from clickhouse_sim.sql.servers import Member, Servers
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.statements.parse import parse_script
 from clickhouse_sim.sql.text.references import TableName
-from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends import stated
 from clickhouse_sim.verify.backends.model.shards import Groups, one_of_each, replica_groups
 from clickhouse_sim.verify.backends.rows import read_rows, select_values, types_of

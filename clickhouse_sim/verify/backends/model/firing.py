@@ -9,7 +9,7 @@ from dataclasses import replace
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.query_settings import amount
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.firing import Firing
 from clickhouse_sim.verify.backends.model.lag import Lag

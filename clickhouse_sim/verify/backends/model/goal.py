@@ -13,7 +13,7 @@ from typing import Any
 from clickhouse_sim.sql.query.mirror.usage import mentioned_names, needed_columns, takes_all_columns
 from clickhouse_sim.sql.query.sources.sources import ClusterSource
 from clickhouse_sim.sql.text.references import references
-from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.rows import arrow_stream
 from replica.definition.sql_engine.syntax import parse, walk

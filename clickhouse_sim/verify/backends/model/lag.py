@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends.lag import LagPolicy, Poll, alters_among
 from clickhouse_sim.verify.backends.model.ddl_tasks import DdlTasks, log_of
 from clickhouse_sim.verify.backends.model.downtime import Downtime

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from itertools import takewhile
 
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends.lag import LagPolicy
 from clickhouse_sim.verify.backends.model.lag import STOP_REPLICATION, Copy, Lag
 from clickhouse_sim.verify.history.statements import Statement

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Collection
 from contextlib import suppress
 
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends.lag import BLOCKED_SECONDS
 from clickhouse_sim.verify.backends.model.lag import STOP_REPLICATION, Lag, identity
 from replica.api.commands import Action, OptimizeTable

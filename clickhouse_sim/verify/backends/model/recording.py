@@ -24,9 +24,9 @@ from clickhouse_sim.sql.session.temporary.names import TEMPORARY_DATABASE
 from clickhouse_sim.sql.statements.create.create import DerivedCreate
 from clickhouse_sim.sql.statements.insert.insert import InsertSelect, InsertStatement
 from clickhouse_sim.sql.statements.parse import Parsed
-from clickhouse_sim.testing.cluster import ThrowawayCluster
-from clickhouse_sim.testing.replica_host import ReplicaHost
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
+from clickhouse_sim.throwaway.replica_host import ReplicaHost
+from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends.description import facts_of
 from clickhouse_sim.verify.backends.model.adapters import (
     ObservedDdlQueue,

@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from clickhouse_sim.testing.replica_host import ReplicaHost
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.throwaway.replica_host import ReplicaHost
+from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from clickhouse_sim.verify.history.attempts import Attempt
 from replica.api.errors import ClickHouseError
 from replica.cluster.distributed.table import DistributedTable

@@ -11,7 +11,7 @@ from clickhouse_sim.sql.query.mirror.objects import Parts
 from clickhouse_sim.sql.query.sources.sources import ClusterSource, Storage, parts_in
 from clickhouse_sim.sql.servers import Member, Servers
 from clickhouse_sim.sql.text.references import TableName
-from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.column_roles import mentions
 from replica.cluster.distributed.table import DistributedTable
 from replica.replication.state.replicated import TableState

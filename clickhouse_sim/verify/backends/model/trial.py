@@ -21,7 +21,7 @@ from clickhouse_sim.sql.execute.on_cluster.wait import with_inner_settings
 from clickhouse_sim.sql.execute.request import Client
 from clickhouse_sim.sql.statements.create.create import DerivedCreate
 from clickhouse_sim.sql.statements.parse import Parsed
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import move_on
 from clickhouse_sim.verify.backends.clock.recorder import ScopeRecorder

@@ -7,7 +7,7 @@ import pytest
 from clickhouse_sim.sql.session.context import CLI, CLICKHOUSE
 from clickhouse_sim.sql.session.session import Session
 from clickhouse_sim.sql.statements.parse import parse_script
-from clickhouse_sim.testing.stored_schema import schema_profile
+from clickhouse_sim.throwaway.stored_schema import schema_profile
 from replica.api.errors import ClickHouseError, Readonly
 from replica.protocol.configured import Configured, UserProfile
 from replica.protocol.topology import Topology

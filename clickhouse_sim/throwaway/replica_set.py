@@ -19,10 +19,10 @@ from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.sql.execute.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.servers import Member, Replica
 from clickhouse_sim.sql.session.context import network_profile
-from clickhouse_sim.testing.connections import ConnectionBalancer
-from clickhouse_sim.testing.lag import Lag
-from clickhouse_sim.testing.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost, ServerFactory, Shared
-from clickhouse_sim.testing.stored_schema import StartupOnUse, StoredState
+from clickhouse_sim.throwaway.connections import ConnectionBalancer
+from clickhouse_sim.throwaway.lag import Lag
+from clickhouse_sim.throwaway.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost, ServerFactory, Shared
+from clickhouse_sim.throwaway.stored_schema import StartupOnUse, StoredState
 from coordinator.api import SessionLost
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import Action, FlushAsyncInserts, ListFaults, ListTables, SyncMode, SyncReplica

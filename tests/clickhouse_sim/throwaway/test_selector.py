@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from clickhouse_sim.testing.selector import POLL_SECONDS, PacedSelector
+from clickhouse_sim.throwaway.selector import POLL_SECONDS, PacedSelector
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from replica.api.errors import NetworkError, Unfinished
 from tests.support.http_cluster import wait_until
 

@@ -8,7 +8,7 @@ from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.statements.parse import parse_script
 from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.testing.pytest_plugin import chsim_cluster  # noqa: F401  # also without an installed entry point
-from clickhouse_sim.testing.stored_schema import storable
+from clickhouse_sim.throwaway.stored_schema import storable
 from replica.api.commands import Definition
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.server.service.server import Server

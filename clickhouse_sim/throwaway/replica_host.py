@@ -22,7 +22,7 @@ from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.trace import Trace
 from clickhouse_sim.sql.query.view_select import ViewEngine
-from clickhouse_sim.testing.lag import Lag
+from clickhouse_sim.throwaway.lag import Lag
 from coordinator.api import Coordinator
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator

@@ -44,10 +44,16 @@ from clickhouse_sim.sql.session.session import Session
 from clickhouse_sim.sql.statements.create.functions import stored_functions
 from clickhouse_sim.sql.statements.parse import Parsed, parse_script
 from clickhouse_sim.sql.text.table_name import parse_table_name
-from clickhouse_sim.testing.replica_host import ReplicaHost, ServerFactory, owned_task
-from clickhouse_sim.testing.replica_set import HostServers, ReplicaSet
-from clickhouse_sim.testing.selector import PacedSelector
-from clickhouse_sim.testing.stored_schema import StoredSchema, StoredState, changes_context, schema_profile, storable
+from clickhouse_sim.throwaway.replica_host import ReplicaHost, ServerFactory, owned_task
+from clickhouse_sim.throwaway.replica_set import HostServers, ReplicaSet
+from clickhouse_sim.throwaway.selector import PacedSelector
+from clickhouse_sim.throwaway.stored_schema import (
+    StoredSchema,
+    StoredState,
+    changes_context,
+    schema_profile,
+    storable,
+)
 from replica.api.commands import ArmFault
 from replica.api.errors import BadArguments, ClickHouseError, KeeperException, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
