@@ -7,6 +7,8 @@ import json
 from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 
+_MIN_TICK_MS, _MAX_TICK_MS = 10, 60_000  # the range of `chsim coordinator serve --tick-ms`
+
 
 def service_arguments(settings: Settings, member: str, data: str) -> list[str]:
     """Return the arguments of the built-in coordinator or of a replica, with its data in the folder `data`.
@@ -15,7 +17,7 @@ def service_arguments(settings: Settings, member: str, data: str) -> list[str]:
     """
     if member == COORDINATOR:
         # With four ticks to the timeout, the coordinator grants it: sessions last from 2 to 20 ticks.
-        tick_ms = max(10, round(settings.session_timeout * 1000 / 4))
+        tick_ms = min(max(_MIN_TICK_MS, round(settings.session_timeout * 1000 / 4)), _MAX_TICK_MS)
         return ["coordinator", "serve", "--dir", data, "--tick-ms", str(tick_ms)]
     address = zookeeper.beginning_with(settings.coordinator_address, settings.replica_names.index(member))
     return [
