@@ -25,6 +25,7 @@ _GROUPS = {
         "down": "cluster",
     },
     "Inject faults": {
+        "stop": "cluster",
         "kill": "cluster",
         "start": "cluster",
         "pause": "cluster",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 from signal import SIGINT, SIGTERM
 from types import MappingProxyType
 
@@ -42,6 +43,14 @@ from replica.protocol.plurals import counted
 from replica.protocol.topology import Topology
 
 DEFAULT_SESSION_TIMEOUT = 6.0
+
+
+class Shutdown(Enum):
+    """How `Cluster.stop` ended a member."""
+
+    GRACEFUL = auto()
+    KILLED = auto()  # it had not exited STOP_SECONDS after SIGTERM
+    NOT_RUNNING = auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +147,19 @@ class Cluster:
                 if settings.backend is Backend.PROCESS:  # a container keeps the environment that it was created with
                     require_recorded_secret(self.folder)
             return members.start([member])[0]
+
+    def stop(self, member: str) -> Shutdown:
+        """Shut a member down as `down` does, even a paused one, and return once it has exited.
+
+        A replica closes its session on the way, so that its next start need not wait for the session to expire.
+        Raises UnknownMember and ClusterError.
+        """
+        with self.folder.locked():
+            self.folder.require_member(member)
+            members = self._runtime(self.folder.settings())
+            if not _runs(members.state(member)):
+                return Shutdown.NOT_RUNNING
+            return Shutdown.GRACEFUL if members.shut_down(member) else Shutdown.KILLED
 
     def kill(self, member: str) -> int:
         """Kill a member with SIGKILL, so that it cannot clean up, and return its pid. Raises ClusterError."""

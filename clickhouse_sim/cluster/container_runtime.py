@@ -34,6 +34,7 @@ from clickhouse_sim.cluster.settings import COORDINATOR, LOOPBACK, Backend, Sett
 _POLL_SECONDS = 0.1
 _HEALTH_NANOSECONDS = 1_000_000_000
 _HEALTHY_AGAIN_SECONDS = 10.0
+_KILLED = 137  # the exit code after SIGKILL: 128 + 9
 _REMOVE = {"container": "docker rm --force", "network": "docker network rm", "volume": "docker volume rm"}
 _ROUTES = ("python3", "-m", "clickhouse_sim.cluster.unreachable_routes")
 
@@ -102,6 +103,11 @@ class ContainerRuntime:
                 _remove_network(network)
 
     # --- one member ------------------------------------------------------------------------------------------
+
+    def shut_down(self, member: str) -> bool:
+        with told_as_cluster_errors():
+            self._end([member])
+            return bool(self._existing(member).attrs["State"]["ExitCode"] != _KILLED)
 
     def kill(self, member: str) -> int:
         with told_as_cluster_errors():

@@ -37,6 +37,9 @@ class ElsewhereRuntime:
     def clear(self, *, data: bool) -> None:
         self._refuse()
 
+    def shut_down(self, member: str) -> bool:
+        self._refuse()
+
     def kill(self, member: str) -> int:
         self._refuse()
 

@@ -97,6 +97,13 @@ class ProcessRuntime:
         if data:
             raise ClusterError(f"there are no volumes: the data is in {self.folder.root}, which can be removed")
 
+    def shut_down(self, member: str) -> bool:
+        process = self._running(member)
+        is_graceful = _terminate([process])
+        if process.is_alive:
+            raise ClusterError(f"{member} (pid {process.pid}) did not exit")
+        return is_graceful
+
     def kill(self, member: str) -> int:
         process = self._running(member)
         process.send(signal.SIGKILL)
@@ -240,17 +247,25 @@ class ProcessRuntime:
 
 
 def stop_processes(folder: ClusterFolder, members: Sequence[str]) -> list[str]:
-    """Send SIGTERM, then SIGKILL after a bounded wait. Return the members that were running."""
+    """Stop the members together, and return those that were running."""
     running = {member: process for member in members if (process := folder.process(member))}
-    for process in running.values():
+    _terminate(list(running.values()))
+    return list(running)
+
+
+def _terminate(processes: Sequence[ProcessId]) -> bool:
+    """Send SIGTERM, then SIGKILL after STOP_SECONDS. Return whether all exited without SIGKILL."""
+    for process in processes:
         process.send(signal.SIGTERM)
-        process.send(signal.SIGCONT)
+        process.send(signal.SIGCONT)  # a paused process cannot handle SIGTERM
     deadline = time.monotonic() + runtime.STOP_SECONDS
-    for process in running.values():
+    is_graceful = True
+    for process in processes:
         if not process.wait_gone(max(0.0, deadline - time.monotonic())):
+            is_graceful = False
             process.send(signal.SIGKILL)
             process.wait_gone(runtime.STOP_SECONDS)
-    return list(running)
+    return is_graceful
 
 
 def _environment() -> dict[str, str]:

@@ -73,6 +73,13 @@ class Runtime(Protocol):
         """Remove what was made to run the members, now stopped; their data too, or not."""
         ...
 
+    def shut_down(self, member: str) -> bool:
+        """End one running or paused member as `stop` does. Return False if it had to be killed.
+
+        Unlike `stop`, this is also allowed in a cluster that Docker Compose manages.
+        """
+        ...
+
     def kill(self, member: str) -> int:
         """End a running member as a crash would; its pid."""
         ...

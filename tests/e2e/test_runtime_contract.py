@@ -11,7 +11,7 @@ from typing import Protocol
 
 import pytest
 
-from clickhouse_sim.cluster.cluster import Cluster
+from clickhouse_sim.cluster.cluster import Cluster, Shutdown
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable, UnknownMember
 from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
@@ -171,6 +171,19 @@ def test_a_paused_member_goes_on_or_down(world: World) -> None:
     assert cluster.down() == ["r1", COORDINATOR]
 
 
+def test_one_member_is_shut_down(world: World) -> None:
+    cluster = world.cluster
+    world.up(2)
+    assert cluster.stop("r1") is Shutdown.GRACEFUL
+    assert conditions(cluster) == {COORDINATOR: "serves", "r1": "stopped", "r2": "serves"}
+    assert cluster.stop("r1") is Shutdown.NOT_RUNNING
+    cluster.start("r1")
+    cluster.pause("r2")
+    assert cluster.stop("r2") is Shutdown.GRACEFUL
+    assert cluster.stop(COORDINATOR) is Shutdown.GRACEFUL
+    assert conditions(cluster) == {COORDINATOR: "stopped", "r1": "serves", "r2": "stopped"}
+
+
 def test_misuse_is_told(world: World) -> None:
     cluster = world.cluster
     with pytest.raises(ClusterUnreachable, match="chsim up"):
@@ -180,7 +193,7 @@ def test_misuse_is_told(world: World) -> None:
         world.up()
     with pytest.raises(ClusterError, match="already running"):
         cluster.start("r1")
-    for act in (cluster.kill, cluster.pause, cluster.start, cluster.partition):
+    for act in (cluster.stop, cluster.kill, cluster.pause, cluster.start, cluster.partition):
         with pytest.raises(UnknownMember, match="coordinator, r1"):
             act("r9")
     cluster.kill("r1")

@@ -1,4 +1,4 @@
-"""Cluster commands: `up`, `down`, `status`, `kill`, `start`, `pause`, `resume`, `partition`, `heal`, `logs`."""
+"""The commands that start, stop, disturb and show the members of a local cluster."""
 
 from __future__ import annotations
 
@@ -213,6 +213,35 @@ def down(volumes: bool, folder: Path) -> None:
     narrate(f"Stopped {', '.join(stopped)}." if stopped else "Nothing was running.")
     if volumes:
         narrate("Removed the volumes and all their data.")
+
+
+@click.command()
+@_member
+@cluster_folder
+def stop(member: str, folder: Path) -> None:
+    """Shut a member down gracefully.
+
+    \b
+    chsim stop r2; chsim start r2
+
+    Sends SIGTERM, also to a paused member, and returns when it has exited. A replica closes its session, so it is
+    writable as soon as it starts again. A member that still runs after 15 seconds is killed, and the exit code is
+    then 1. Stopping a stopped member is not an error.
+    """
+    from clickhouse_sim.cluster.cluster import Shutdown
+    from clickhouse_sim.cluster.errors import ClusterError
+    from clickhouse_sim.cluster.runtime import STOP_SECONDS
+
+    match _cluster(folder).stop(member):
+        case Shutdown.GRACEFUL:
+            narrate(f"Stopped {member}. Start it again with: chsim start {member}")
+        case Shutdown.NOT_RUNNING:
+            narrate(f"{member} was not running. Start it with: chsim start {member}")
+        case Shutdown.KILLED:
+            raise ClusterError(
+                f"{member} did not shut down in {STOP_SECONDS:g} s and was killed with SIGKILL: see chsim logs "
+                f"{member}, and start it again with chsim start {member}"
+            )
 
 
 @click.command()

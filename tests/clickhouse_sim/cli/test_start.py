@@ -103,7 +103,7 @@ def test_commands_members_and_tables_are_completed(served_cluster: Any) -> None:
     definitions.mkdir(parents=True)
     for name in ("visits", "my%2Dflights"):
         (definitions / f"{name}.json").write_text("{}")
-    assert completed(root, "st") == ["status", "start"]
+    assert completed(root, "st") == ["status", "stop", "start"]
     assert completed(root, "kill", "") == ["coordinator", "r1", "r2"]
     assert completed(root, "sql", "--replica", "r") == ["r1", "r2"]
     assert completed(root, "queue", "") == ["my-flights", "visits"]

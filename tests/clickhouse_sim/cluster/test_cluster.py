@@ -10,7 +10,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from clickhouse_sim.cli.main import main
 from clickhouse_sim.cluster import runtime
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable, UnknownMember
@@ -151,6 +153,18 @@ def test_a_member_that_ignores_sigterm_is_killed(
     cluster.up(1)
     assert cluster.down() == ["r1", "coordinator"]
     assert running(cluster) == []
+
+
+def test_stop_fails_if_it_has_to_kill(
+    cluster: Cluster, launcher: IdleLauncher, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    launcher.temper["r1"] = "stubborn"
+    cluster.up(1)
+    monkeypatch.setattr(runtime, "STOP_SECONDS", 1.0)
+    result = CliRunner().invoke(main, ["stop", "r1", "--dir", str(cluster.folder.root)])
+    assert result.exit_code == 1
+    assert "r1 did not shut down in 1 s and was killed with SIGKILL" in result.stderr
+    assert running(cluster) == ["coordinator"]
 
 
 def test_misuse(cluster: Cluster) -> None:
