@@ -14,11 +14,11 @@ from benchmarks.processes import LOOPBACK, NotMeasured, free_ports
 from benchmarks.report import Row, compared
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.run.process.launcher import PLAIN, Launcher
-from clickhouse_sim.verify.run.process.program import Program
-from clickhouse_sim.verify.run.process.sharing import SharingMonitor
-from clickhouse_sim.verify.run.services.faults import SourceFaults
-from clickhouse_sim.verify.run.services.relay import Relay
+from clickhouse_sim.verify.program.confinement.sharing import SharingMonitor
+from clickhouse_sim.verify.program.launch.launcher import PLAIN, Launcher
+from clickhouse_sim.verify.program.launch.program import Program
+from clickhouse_sim.verify.program.sources.faults import SourceFaults
+from clickhouse_sim.verify.program.sources.relay import Relay
 
 _ROWS, _ROW_BYTES, _ROUNDS = 500_000, 200, 7
 _MEGABYTES = _ROWS * _ROW_BYTES / 1e6

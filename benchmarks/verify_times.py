@@ -22,7 +22,7 @@ from benchmarks.our_services import ROOT
 from benchmarks.processes import NotMeasured
 from benchmarks.report import Row
 from benchmarks.source_tree import WORKING_TREE
-from clickhouse_sim.verify.run.process.processes import STATE_VARIABLE
+from clickhouse_sim.verify.program.processes.processes import STATE_VARIABLE
 
 SECONDS = "{:,.1f} s"
 

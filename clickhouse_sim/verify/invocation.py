@@ -10,15 +10,15 @@ from typing import Any
 from clickhouse_sim.access.redaction import SEEN, keep_visible
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.terminal.escaping import printable
-from clickhouse_sim.verify.backends.inputs import as_bad_options, schema_text
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.parameters import PARAMETERS, BadValue, arguments_of, check_program, check_topology
+from clickhouse_sim.verify.reading.inputs import as_bad_options, schema_text
 from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.junit_report import junit_xml
 from clickhouse_sim.verify.reports.secrets import without_secrets
 from clickhouse_sim.verify.reports.text_report import report_lines
-from clickhouse_sim.verify.run.progress import Progress, Watcher
+from clickhouse_sim.verify.search.progress import Progress, Watcher
 from clickhouse_sim.verify.verification import Interrupted, verify
 
 _NO_OUTPUT = logging.NullHandler()

@@ -169,7 +169,7 @@ def _fault_names(values: tuple[str, ...]) -> tuple[str, ...]:
 def _sources(values: tuple[str, ...]) -> tuple[str, ...]:
     if not values:
         return ()
-    from clickhouse_sim.verify.run.services.choice import without_url
+    from clickhouse_sim.verify.program.sources.choice import without_url
 
     return tuple(map(without_url, values))
 

@@ -16,7 +16,7 @@ from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
-from clickhouse_sim.verify.backends.server.backend import ServerBackend
+from clickhouse_sim.verify.backends.proxy.backend import ServerBackend
 from clickhouse_sim.verify.coverage import (
     BUDGET,
     NO_BASELINE,
@@ -28,42 +28,42 @@ from clickhouse_sim.verify.coverage import (
     Cells,
     Verdict,
 )
-from clickhouse_sim.verify.explain.findings import cause_of
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, parse_schedule
 from clickhouse_sim.verify.history.tables import Stated
-from clickhouse_sim.verify.options import BadOptions, Options, without_password
-from clickhouse_sim.verify.oracle.clean_runs import (
+from clickhouse_sim.verify.judge.causes.findings import cause_of
+from clickhouse_sim.verify.judge.clean_runs import (
     judge_clean,
     judge_repetition,
     judge_rows,
     remembers_progress,
     with_other_addresses,
 )
-from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive
-from clickhouse_sim.verify.oracle.live_tables import live_tables
-from clickhouse_sim.verify.plan.stages import Purpose, Stages
-from clickhouse_sim.verify.plan.sweeps import Decision
-from clickhouse_sim.verify.plan.table import Ending, Plan, tabulated
-from clickhouse_sim.verify.remarks import assumptions, gaps_of_tasks, notes_of_baseline, notes_of_tasks
+from clickhouse_sim.verify.judge.judgement import Judgement, inconclusive
+from clickhouse_sim.verify.judge.tables.live_tables import live_tables
+from clickhouse_sim.verify.options import BadOptions, Options, without_password
+from clickhouse_sim.verify.program.daemon import daemon_advice
+from clickhouse_sim.verify.program.inputs import env_file_texts
+from clickhouse_sim.verify.program.migration import runner_command
+from clickhouse_sim.verify.program.observe import Work, observe
+from clickhouse_sim.verify.program.processes.watchdog import watchdog
+from clickhouse_sim.verify.program.sources.choice import parse_source
 from clickhouse_sim.verify.report import SEVERAL, Cause, Report, Run, Split, VariantRuns
-from clickhouse_sim.verify.run.baseline import Baseline
-from clickhouse_sim.verify.run.daemon import daemon_advice
-from clickhouse_sim.verify.run.execution import Execution
-from clickhouse_sim.verify.run.inputs import env_file_texts
-from clickhouse_sim.verify.run.jobs import Backends
-from clickhouse_sim.verify.run.migration import runner_command
-from clickhouse_sim.verify.run.observe import Work, observe
-from clickhouse_sim.verify.run.process.watchdog import watchdog
-from clickhouse_sim.verify.run.progress import Progress, Watcher
-from clickhouse_sim.verify.run.scheduling.ports import Disturbed
-from clickhouse_sim.verify.run.scheduling.scheduler import Scheduler
-from clickhouse_sim.verify.run.search.tasks import Result, Task, run_entry
-from clickhouse_sim.verify.run.search.variants import VARIANTS
-from clickhouse_sim.verify.run.services.choice import parse_source
-from clickhouse_sim.verify.run.shortcuts import Mode, Shortcuts
-from clickhouse_sim.verify.run.time_limit import TimeLimit
-from clickhouse_sim.verify.services import check_sources, service_gaps, services_of
+from clickhouse_sim.verify.search.baseline import Baseline
+from clickhouse_sim.verify.search.execution.execution import Execution
+from clickhouse_sim.verify.search.execution.jobs import Backends
+from clickhouse_sim.verify.search.execution.shortcuts import Mode, Shortcuts
+from clickhouse_sim.verify.search.plan.stages import Purpose, Stages
+from clickhouse_sim.verify.search.plan.sweeps import Decision
+from clickhouse_sim.verify.search.plan.table import Ending, Plan, tabulated
+from clickhouse_sim.verify.search.progress import Progress, Watcher
+from clickhouse_sim.verify.search.remarks import assumptions, gaps_of_tasks, notes_of_baseline, notes_of_tasks
+from clickhouse_sim.verify.search.scheduling.ports import Disturbed
+from clickhouse_sim.verify.search.scheduling.scheduler import Scheduler
+from clickhouse_sim.verify.search.services import check_sources, service_gaps, services_of
+from clickhouse_sim.verify.search.tasks import Result, Task, run_entry
+from clickhouse_sim.verify.search.time_limit import TimeLimit
+from clickhouse_sim.verify.search.variants.variants import VARIANTS
 from replica.definition.metadata.releases import CURRENT
 
 _CLOCK_TICK_SECONDS = 1.0

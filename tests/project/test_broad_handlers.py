@@ -53,9 +53,9 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
     "clickhouse_sim/simulation/ingest/processes.py": [("run_to_the_end", "raises the group's first error")],
     "clickhouse_sim/simulation/reports/verdict.py": [("judged", "becomes a failing verdict")],
     "clickhouse_sim/simulation/world/loop.py": [("end_tasks", "on_task_error receives each error")],
-    "clickhouse_sim/verify/backends/server/connection.py": [("run", "raised in the thread that uses the result")],
-    "clickhouse_sim/verify/run/jobs.py": [("_run", "raised in the parent process")],
-    "clickhouse_sim/verify/run/process/warm/hook/sitecustomize.py": [
+    "clickhouse_sim/verify/reading/connection.py": [("run", "raised in the thread that uses the result")],
+    "clickhouse_sim/verify/search/execution/jobs.py": [("_run", "raised in the parent process")],
+    "clickhouse_sim/verify/program/warm/hook/sitecustomize.py": [
         ("_needs_finalizers", "a class of the program may raise anything, and the exit is then the usual one"),
         ("_main", "the parent exits, and all starts are cold"),
         ("run", "the program imports that module itself"),

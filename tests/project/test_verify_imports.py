@@ -36,4 +36,4 @@ def test_the_scheduler_of_verify_reaches_the_outside_only_through_ports():
         target for _, path in modules("clickhouse_sim/verify/run/scheduling") for target in source(path).imports
     }
     assert {target.partition(".")[0] for target in imports} <= {*allowed, "clickhouse_sim"}
-    assert [target for target in imports if target.startswith("clickhouse_sim.verify.run.process")] == []
+    assert [target for target in imports if target.startswith("clickhouse_sim.verify.program.processes")] == []

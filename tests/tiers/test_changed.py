@@ -37,7 +37,7 @@ def checkout(tmp_path):
     ("changed", "expected"),
     [
         ("", ""),
-        ("clickhouse_sim/verify/plan/table.py", "clickhouse_sim/verify verdicts"),
+        ("clickhouse_sim/verify/search/plan/table.py", "clickhouse_sim/verify verdicts"),
         ("clickhouse_sim/ingest/gateway/ledger.py docs/index.md", "clickhouse_sim/ingest project"),
         ("clickhouse_sim/_moved.py", "clickhouse_sim"),
         ("clickhouse_sim/sql/text/script.py", "clickhouse_sim/verify verdicts"),

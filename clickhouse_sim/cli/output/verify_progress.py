@@ -12,7 +12,7 @@ from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.verify.report import Run
 from clickhouse_sim.verify.reports.secrets import without_secrets
-from clickhouse_sim.verify.run.progress import Progress, Watcher
+from clickhouse_sim.verify.search.progress import Progress, Watcher
 from replica.protocol.plurals import counted
 
 _LINE_SECONDS = 30.0

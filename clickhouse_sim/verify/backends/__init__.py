@@ -6,10 +6,10 @@ from typing import Protocol
 
 from clickhouse_sim.verify.history.live_rows import LiveRows
 from clickhouse_sim.verify.history.observation import Exit, Observation
+from clickhouse_sim.verify.history.places import Places
 from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.history.tables import Stated
-from clickhouse_sim.verify.plan.places import Places
 
 
 class Copy(Protocol):

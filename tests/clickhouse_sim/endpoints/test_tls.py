@@ -10,7 +10,7 @@ import pytest
 import trustme
 
 from clickhouse_sim.endpoints.tls import Tls, accepting
-from tests.clickhouse_sim.verify.test_orphans import wait_until
+from tests.clickhouse_sim.verify.program.test_orphans import wait_until
 
 SECONDS = 60  # only ends a hung test
 LARGE = bytes(range(256)) * 2**15

@@ -6,11 +6,11 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify import verification
-from clickhouse_sim.verify.backends import firing
 from clickhouse_sim.verify.history import schedule
-from clickhouse_sim.verify.plan import table
-from clickhouse_sim.verify.run import daemon
-from clickhouse_sim.verify.run.search.triggers import clock
+from clickhouse_sim.verify.injection import firing
+from clickhouse_sim.verify.program import daemon
+from clickhouse_sim.verify.search.plan import table
+from clickhouse_sim.verify.search.variants import clock
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE, TABLE
 from tests.support.paths import ROOT
 

@@ -14,15 +14,15 @@ import pyarrow as pa
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Kind
 from clickhouse_sim.sql.execute.request import Client
 from clickhouse_sim.verify import verification
-from clickhouse_sim.verify.backends.description import facts_of
-from clickhouse_sim.verify.backends.firing import Firing
-from clickhouse_sim.verify.backends.lag import LagPolicy
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.statements import History, error_name
 from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
+from clickhouse_sim.verify.injection.firing import Firing
+from clickhouse_sim.verify.injection.lag import LagPolicy
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.run import baseline
+from clickhouse_sim.verify.search import baseline
+from clickhouse_sim.verify.statements.description import facts_of
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.api.errors import ClickHouseError, UnknownStatusOfInsert
 from replica.api.fault_points import Point

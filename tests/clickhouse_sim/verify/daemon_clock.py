@@ -10,9 +10,10 @@ from types import SimpleNamespace
 
 from clickhouse_sim.verify.backends.model import trial
 from clickhouse_sim.verify.history import statements
-from clickhouse_sim.verify.run import daemon, feed, observe, redelivery
-from clickhouse_sim.verify.run.process import program, start
-from clickhouse_sim.verify.run.services.direct import NamedServices
+from clickhouse_sim.verify.program import daemon, feed, observe, redelivery
+from clickhouse_sim.verify.program.launch import program
+from clickhouse_sim.verify.program.processes import start
+from clickhouse_sim.verify.program.sources.direct import NamedServices
 
 # The daemon asks for one tick after another until its sleep is over.
 SLEEP_ON_CLOCK = """

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from clickhouse_sim.verify.run import daemon
+from clickhouse_sim.verify.program import daemon
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, finding
 
 pytestmark = pytest.mark.slow

@@ -21,10 +21,10 @@ from clickhouse_sim.faults.catalog import FAULTS, Effect
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.history.observation import Exit
+from clickhouse_sim.verify.history.places import Places
 from clickhouse_sim.verify.history.schedule import Conditions, Staleness
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.plan.places import Places
-from clickhouse_sim.verify.plan.table import Plan
+from clickhouse_sim.verify.search.plan.table import Plan
 from replica.api.fault_points import ConnectionDropped
 from tests.conformance.clickhouse_26.faults.clusters import CLOSED
 from tests.conformance.clickhouse_26.faults.operations import OPERATIONS

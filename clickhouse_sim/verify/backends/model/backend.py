@@ -13,23 +13,23 @@ from clickhouse_sim.sql.statements.parse import parse_statements
 from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.authority import Authority
-from clickhouse_sim.verify.backends.balancer import address_variables
-from clickhouse_sim.verify.backends.definitions import definitions_in
-from clickhouse_sim.verify.backends.description import facts_of
-from clickhouse_sim.verify.backends.model.contents import Unused, read_definitions, read_tables
 from clickhouse_sim.verify.backends.model.declared import other_writers
-from clickhouse_sim.verify.backends.model.expectations import check_options, check_stated
-from clickhouse_sim.verify.backends.model.goal import goal_rows
-from clickhouse_sim.verify.backends.model.recording import RecordingServer, load_dictionaries, observed
+from clickhouse_sim.verify.backends.model.recording.recording import RecordingServer, load_dictionaries, observed
+from clickhouse_sim.verify.backends.model.tables.contents import Unused, read_definitions, read_tables
+from clickhouse_sim.verify.backends.model.tables.expectations import check_options, check_stated
+from clickhouse_sim.verify.backends.model.tables.goal import goal_rows
 from clickhouse_sim.verify.backends.model.trial import Trial
-from clickhouse_sim.verify.backends.stated import as_usage_error, invalid_goal, is_reached
 from clickhouse_sim.verify.history.observation import Exit, Observation
+from clickhouse_sim.verify.history.places import Places
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated, Tables
+from clickhouse_sim.verify.injection.balancer import address_variables
 from clickhouse_sim.verify.options import BadOptions, Options
-from clickhouse_sim.verify.plan.places import Places
+from clickhouse_sim.verify.reading.stated import as_usage_error, invalid_goal, is_reached
 from clickhouse_sim.verify.report import Cause
+from clickhouse_sim.verify.statements.definitions import definitions_in
+from clickhouse_sim.verify.statements.description import facts_of
 from replica.api import errors
 from replica.definition.metadata.releases import CURRENT, NEWEST, is_earlier
 

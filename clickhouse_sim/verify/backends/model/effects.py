@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
-from clickhouse_sim.verify.backends.model.lag import identity
+from clickhouse_sim.verify.backends.model.lag.lag import identity
 from clickhouse_sim.verify.history.statements import is_detach
 from replica.api.commands import (
     AlterTable,

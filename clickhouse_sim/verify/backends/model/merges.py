@@ -7,8 +7,8 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from clickhouse_sim.throwaway.replica_set import ReplicaSet
-from clickhouse_sim.verify.backends.lag import BLOCKED_SECONDS
-from clickhouse_sim.verify.backends.model.lag import STOP_REPLICATION, Lag, identity
+from clickhouse_sim.verify.backends.model.lag.lag import STOP_REPLICATION, Lag, identity
+from clickhouse_sim.verify.injection.lag import BLOCKED_SECONDS
 from replica.api.commands import Action, OptimizeTable
 from replica.api.errors import ClickHouseError
 

@@ -9,8 +9,8 @@ from functools import partial
 
 import numpy as np
 
-from clickhouse_sim.verify.backends.column_roles import key_sources
 from clickhouse_sim.verify.history.attempts import Attempt, Route
+from clickhouse_sim.verify.reading.column_roles import key_sources
 from replica.api.errors import ClickHouseError
 from replica.cluster.distributed.settings import SendSettings
 from replica.cluster.distributed.sharding import sharding_key

@@ -23,16 +23,14 @@ from clickhouse_sim.sql.statements.create.create import DerivedCreate
 from clickhouse_sim.sql.statements.parse import Parsed
 from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
-from clickhouse_sim.verify.backends.balancer import move_on
-from clickhouse_sim.verify.backends.clock.recorder import ScopeRecorder
-from clickhouse_sim.verify.backends.lag import BLOCKED_SECONDS, LagPolicy
 from clickhouse_sim.verify.backends.model.effects import Effects, effects_of, tables_named
 from clickhouse_sim.verify.backends.model.firing import Faults
-from clickhouse_sim.verify.backends.model.lag import Copy, Lag, identity
-from clickhouse_sim.verify.backends.model.late_write import LateWrite
+from clickhouse_sim.verify.backends.model.lag.lag import Copy, Lag, identity
+from clickhouse_sim.verify.backends.model.lag.late_write import LateWrite
 from clickhouse_sim.verify.backends.model.placement import Placement
 from clickhouse_sim.verify.backends.model.results import Results
 from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.places import Places
 from clickhouse_sim.verify.history.schedule import Conditions, Staleness
 from clickhouse_sim.verify.history.statements import (
     REPLICATION_TABLES,
@@ -42,9 +40,11 @@ from clickhouse_sim.verify.history.statements import (
     error_name,
     is_detach,
 )
+from clickhouse_sim.verify.injection.balancer import move_on
+from clickhouse_sim.verify.injection.lag import BLOCKED_SECONDS, LagPolicy
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.report import COORDINATOR, PROGRAM, Cause
+from clickhouse_sim.verify.statements.clock.recorder import ScopeRecorder
 from coordinator.api import CoordinationError
 from replica.api.commands import (
     AlterTable,

@@ -1,0 +1,1 @@
+"""Choose the tables and columns to compare, and compare them."""

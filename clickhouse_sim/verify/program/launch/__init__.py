@@ -1,0 +1,1 @@
+"""Start the program and the commands that accompany it."""

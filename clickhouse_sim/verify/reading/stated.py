@@ -1,0 +1,190 @@
+"""Check the result that the user stated with `--expect`, `--assert` and `--until`."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from numbers import Number
+from pathlib import Path
+from typing import Protocol
+
+from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.sql.query.sources.sources import GivenSource
+from clickhouse_sim.sql.text.references import TableName
+from clickhouse_sim.verify.history.tables import Contents, Roles, Stated, Tables
+from clickhouse_sim.verify.judge.tables.comparison import differences
+from clickhouse_sim.verify.judge.tables.table_choice import resolved_name
+from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.reading.expected_file import file_format, read_expected
+from clickhouse_sim.verify.reading.operands import seen_values
+from clickhouse_sim.verify.reading.rows import read_rows
+from clickhouse_sim.verify.report import Difference
+from replica.api import errors
+from replica.api.errors import BadArguments, ClickHouseError
+from replica.protocol.quoting import abbreviated
+from replica.schema import TableSchema
+
+ONE_SELECT = "it must be one SELECT, such as SELECT count() = uniqExact(id) FROM events"
+
+_NOT_READY = (
+    errors.UnknownTable,
+    errors.UnknownDatabase,
+    errors.TableIsDropped,
+    errors.TableIsReadOnly,
+    errors.TableIsBeingRestarted,
+    errors.ReplicaIsNotInQuorum,
+    errors.NetworkError,
+    errors.KeeperException,
+    errors.Aborted,
+)
+
+
+class Reader(Protocol):
+    """Settled servers. `read` collects the tables behind the names that `contents` and `values` have used."""
+
+    read: set[str]
+
+    def names(self) -> Iterable[TableName]: ...
+
+    def schema(self, name: TableName) -> TableSchema:
+        """Return the table's columns, with the type of its result in place of each aggregate state."""
+
+    def behind(self, name: TableName, columns: TableSchema) -> set[str]:
+        """Return the tables that store the rows of a table or view."""
+
+    def contents(self, name: TableName, wanted: Contents) -> Contents:
+        """Return the wanted columns. A missing table is empty."""
+
+    def replicas_for(self, sql: str) -> Sequence[str]:
+        """Return the replicas on which an assertion must hold."""
+
+    def values(self, sql: str, replica: str) -> Sequence[object]: ...
+
+
+def check_options(options: Options, check_query: Callable[[str], object]) -> None:
+    """Raise BadOptions for the mistakes that show without a run. `check_query` raises ClickHouseError."""
+    for table, path in options.expect.items():
+        with as_usage_error(f"--expect {table}={path}"):
+            file_format(path)
+            if not path.is_file():
+                raise BadArguments("there is no such file")
+    for sql in options.assertions:
+        with as_usage_error(_option(sql)):
+            check_query(sql)
+
+
+def check_stated(reader: Reader, options: Options, tables: Tables, first: Stated | None) -> Stated:
+    """`first` is the result for the first run.
+
+    In the first run, a file, table or query that cannot be used raises BadOptions. Later it is a finding.
+    """
+    if not (options.expect or options.assertions):
+        return Stated()
+    files = first.files if first else _read_files(reader, options, tables)
+    found: list[Difference] = []
+    failed: list[str] = []
+    for parts, wanted in files.items():
+        name = TableName(*parts)
+        try:
+            actual = reader.contents(name, wanted)
+        except ClickHouseError as error:
+            if first is None:
+                raise BadOptions(f"--expect {name}: {error.message}") from None
+            failed.append(f"{name} cannot be read: {error.message} ({error.name}).")
+        else:
+            found += differences(Tables({str(name): wanted}, {}), Tables({str(name): actual}, {}), {})
+    failed += filter(None, (_failure(sql, reader, is_first=first is None) for sql in options.assertions))
+    stated = {*map(".".join, files), *map(tables.shown, reader.read), *(first.tables if first else ())}
+    return Stated(tuple(found), tuple(failed), frozenset(stated), files)
+
+
+def _read_files(reader: Reader, options: Options, tables: Tables) -> dict[tuple[str, str], Contents]:
+    known = {str(name): name for name in reader.names() if not name.table.startswith(".inner")}
+    keys = {}
+    for given, key in options.keys.items():
+        with suppress(BadOptions):  # `resolved_keys` reports it
+            keys[tables.shown(resolved_name("--key", given, known))] = key
+    files = {}
+    for given, path in options.expect.items():
+        name = known[resolved_name("--expect", given, known)]
+        with as_usage_error(f"--expect {given}={path}"):
+            if (parts := (name.database, name.table)) in files:
+                raise BadArguments(f"there is already a file for {name}. Put all its rows into one")
+            files[parts] = _read_file(reader, name, path, keys.get(tables.shown(str(name))), tables)
+    return files
+
+
+def _read_file(reader: Reader, name: TableName, path: Path, key: Sequence[str] | None, tables: Tables) -> Contents:
+    rows, schema = read_expected(path, reader.schema(name))
+    stored = map(tables.shown, reader.behind(name, schema))
+    behind = [tables.contents[table] for table in stored if table in tables.contents]
+    roles = Roles(sums=any(table.roles.sums for table in behind))
+    wanted = read_rows(GivenSource({name: (rows, schema)}), name, schema, roles, final=False)
+    contents = Contents(schema.names, {"": wanted}, roles)
+    if key is None or any(table.unmerged for table in behind):  # a merging table shows a loss only in other columns
+        return contents
+    if not (compared := tuple(column for column in schema.names if column in key)):
+        raise BadArguments("the file has none of the columns of the table's --key")
+    return contents.projected(compared)
+
+
+def _failure(sql: str, reader: Reader, *, is_first: bool) -> str:
+    """Return a sentence unless the query returns rows on every replica, and all their values are true."""
+    outcomes = defaultdict(list)
+    for replica in reader.replicas_for(sql):
+        try:
+            values = reader.values(sql, replica)
+            if other := [value for value in values if value not in (0, 1, None)]:
+                raise BadArguments(
+                    f"it returns {abbreviated(str(other[0]), 40)} instead of true or false. "
+                    "Select a condition, such as count() = 4"
+                )
+        except ClickHouseError as error:
+            if is_first:
+                raise BadOptions(f"{_option(sql)}: {error.message}") from None
+            outcomes[f"fails ({error.message})", ""].append(replica)
+        else:
+            if not values:
+                outcomes["returns no rows", ""].append(replica)
+            elif not all(values):
+                seen = seen_values(sql, partial(reader.values, replica=replica))
+                outcomes["is not true", f" ({seen})" if seen else ""].append(replica)
+    found = " and ".join(f"{outcome} on {', '.join(where)}{seen}" for (outcome, seen), where in outcomes.items())
+    return found and f"The assertion `{_shown(sql)}` {found}."
+
+
+def is_reached(run_query: Callable[[], Iterable[Sequence[object]]]) -> bool:
+    """Return True if the query of `--until` is true. Raises BadOptions unless its error may go away."""
+    try:
+        values = [value for row in run_query() for value in row]
+    except ClickHouseError as error:
+        if error.code in (passing.code for passing in _NOT_READY):
+            return False
+        raise invalid_goal(error) from None
+    if not all(value is None or isinstance(value, Number) for value in values):
+        raise BadOptions("--until must return a condition, such as SELECT uniqExact(id) >= 100 FROM events")
+    return bool(values) and all(values)
+
+
+def invalid_goal(error: ClickHouseError) -> BadOptions:
+    return BadOptions(f"Cannot run the query of --until: {redacted(error.message)} ({error.name})")
+
+
+def _shown(sql: str) -> str:
+    return abbreviated(" ".join(redacted(sql).split()))
+
+
+def _option(sql: str) -> str:
+    return f"--assert {_shown(sql)!r}"
+
+
+@contextmanager
+def as_usage_error(option: str) -> Iterator[None]:
+    try:
+        yield
+    except ClickHouseError as error:
+        raise BadOptions(f"{option}: {error.message}") from None
+    except OSError as error:
+        raise BadOptions(f"{option}: cannot read the file: {error.strerror}") from None

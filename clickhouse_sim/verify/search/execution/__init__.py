@@ -1,0 +1,1 @@
+"""Execute tasks on this machine: one at a time, or in several processes."""

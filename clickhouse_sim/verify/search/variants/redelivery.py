@@ -1,0 +1,44 @@
+"""The variant for a source that may deliver rows again after a lease, and what runs show about that wait."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from clickhouse_sim.verify.coverage import Verdict
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.search.variants.knowledge import Lesson, Outcome, Patience, Search
+
+# In `Patience.waited_in_vain`: rows were missing after a whole wait, in a right run or in one that lost them.
+_RIGHT, _LOST = "redelivery in a right run", "redelivery of lost rows"
+
+
+def with_wait(conditions: Conditions, patience: Patience) -> Conditions:
+    """Runs wait in full until that has been in vain once, and then only for as long as rows have taken so far.
+
+    Rows also look missing if the program has found them stored, or gives them other values after a fault.
+    """
+    is_untried = patience.waited_in_vain.isdisjoint((_RIGHT, _LOST))
+    return replace(conditions, awaits_source=conditions.awaits_source or is_untried, late_rows=patience.late_rows)
+
+
+def lesson_of_run(outcome: Outcome) -> Lesson:
+    seen, judgement = outcome
+    history = seen.history
+    if not history.waited_since:
+        return Lesson()
+    delays = (statement.started - history.waited_since for statement in history.statements if statement.has_rows)
+    # Without a restart or a fault at the source, it was the program or the cluster that was slow.
+    patience = Patience(late_rows=max([0.0, *delays]) if history.restarts or history.traffic.hits else 0.0)
+    if history.missing_rows and seen.conditions.awaits_source:
+        in_vain = _LOST if judgement.verdict is Verdict.LOST else _RIGHT
+        patience = replace(patience, waited_in_vain=frozenset([in_vain]))
+    return Lesson(patience)
+
+
+def late_redelivery(search: Search) -> Iterator[Conditions]:
+    """Repeat a run that has lost rows without that wait, unless lost rows have been awaited in vain before."""
+    conditions = search.seen.conditions
+    has_skipped_wait = conditions.usual_rows and search.seen.exit.stopped_at and not conditions.awaits_source
+    if has_skipped_wait and search.judgement.verdict is Verdict.LOST and _LOST not in search.patience.waited_in_vain:
+        yield replace(search.conditions, awaits_source=True)

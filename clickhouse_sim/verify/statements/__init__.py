@@ -1,0 +1,1 @@
+"""Find out what a statement does, with ClickHouse's own parser."""
