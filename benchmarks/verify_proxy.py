@@ -20,11 +20,11 @@ from benchmarks.clickhouse_server import ClickHouseServer, HttpConnection
 from benchmarks.processes import LOOPBACK, NotInstalled, NotMeasured
 from benchmarks.report import Row, compared, in_turns
 from benchmarks.zookeeper import ZooKeeper
-from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.proxy.backend import ServerBackend
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.injection.listener import Listener
 from clickhouse_sim.verify.options import Options
 
 _ROWS, _ROUNDS = 100_000, 7

@@ -1,1 +1,1 @@
-"""What one run consisted of and left behind. The plan, the oracle and the explanation read only this."""
+"""What one run consisted of and left behind. The plan and the judge read only this."""

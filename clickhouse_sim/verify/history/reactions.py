@@ -1,6 +1,6 @@
 """What a program did because of a fault, in a form that can be compared between faults and places.
 
-`plan/record.py` lets two faults share their runs if their reactions are equal. A reaction that is left out only costs
+`search/plan/record.py` lets two faults share their runs if their reactions are equal. An omitted reaction only costs
 runs, but one that lacks a step can hide a bug. So a fault whose steps cannot be told from another's gets no reaction.
 
 A statement's *place* is its number in the run without faults. `_Tracer` reads the statements in the order of their

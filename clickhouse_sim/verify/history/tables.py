@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from clickhouse_sim.verify.report import Difference
+from clickhouse_sim.sql.text.table_name import parse_table_name
+from clickhouse_sim.verify.options import BadOptions
+from replica.protocol.quoting import did_you_mean
 
 Rows = Counter[tuple[str, ...]]
 
@@ -108,13 +110,47 @@ class Tables:
 
 
 @dataclass(frozen=True, slots=True)
-class Stated:
-    """`differences` compare files with tables, and `failed` has a sentence for each check that could not pass.
+class Answer:
+    """What the query of an `--assert` returned on one replica.
 
-    `tables` store the rows that the files and assertions describe. `files` are the parsed files, for later runs.
+    `values` are its distinct values: 0, 1 or None. `operands` describes what a row that is not true has compared.
     """
 
-    differences: tuple[Difference, ...] = ()
-    failed: tuple[str, ...] = ()
+    replica: str
+    values: frozenset[object] = frozenset()
+    operands: str = ""
+    error: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Stated:
+    """The values that a backend has read for `--expect` and `--assert`. `judge/stated.py` judges them.
+
+    `files` has the rows of each file, by database and table. That table is either in `found`, with the columns of its
+    file, or in `unreadable`, with the error. `answers` pairs the text of each assertion with its results. `tables`
+    store the rows that the files and assertions describe.
+    """
+
+    files: Mapping[tuple[str, str], Contents] = field(default_factory=dict, repr=False)
+    found: Mapping[tuple[str, str], Contents] = field(default_factory=dict, repr=False)
+    unreadable: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    answers: Sequence[tuple[str, Sequence[Answer]]] = ()
     tables: frozenset[str] = frozenset()
-    files: Mapping[tuple[str, str], Contents] = field(default_factory=dict, repr=False, compare=False)
+
+
+def resolved_name(option: str, given: str, known: Collection[str]) -> str:
+    """Return a table's full name. The database may be omitted if the name is unique. Raises BadOptions."""
+    if len(matches := matching_names(given, known)) == 1:
+        return matches[0]
+    if not known:
+        raise BadOptions(f"{option} {given}: there are no tables after the run. Create them with --schema")
+    hint = "" if matches else did_you_mean(given, [*known, *(each.partition(".")[2] for each in known)])
+    raise BadOptions(f"{option} {given} must name one of the tables {', '.join(matches or known)}.{hint}")
+
+
+def matching_names(given: str, known: Collection[str]) -> list[str]:
+    """Return the full names that a name from an option can mean. An exact one excludes the others."""
+    database, table = parse_table_name(given)
+    if exact := [name for name in (f"{database}.{table}", given) if name in known]:
+        return exact[:1]
+    return [name for name in known if name.partition(".")[2] in (given, given.strip('`"'))]

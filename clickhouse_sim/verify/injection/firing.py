@@ -15,7 +15,6 @@ from typing import NamedTuple
 from clickhouse_sim.faults.catalog import Effect, Fault, Kind, can_fire
 from clickhouse_sim.faults.held_requests import lose_client
 from clickhouse_sim.sql.execute.request import Client
-from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.places import Cursor, Places
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, Outage, Place, long_delay
@@ -23,6 +22,7 @@ from clickhouse_sim.verify.history.statements import History, Hit, Statement, er
 from clickhouse_sim.verify.injection.balancer import Balancer, move_on
 from clickhouse_sim.verify.injection.lag import LagPolicy
 from clickhouse_sim.verify.injection.late import LateRequests
+from clickhouse_sim.verify.injection.listener import Listener
 from clickhouse_sim.verify.injection.others import other_client
 from clickhouse_sim.verify.options import Options
 from replica.api.fault_points import Point

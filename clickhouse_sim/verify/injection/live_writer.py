@@ -17,8 +17,8 @@ from clickhouse_sim.verify.history.live_rows import LiveRows, quoted_name
 from clickhouse_sim.verify.history.tables import Roles
 from clickhouse_sim.verify.reading.connection import QUERY_SECONDS, error_in, literals
 from clickhouse_sim.verify.reading.expected_file import read_expected
+from clickhouse_sim.verify.reading.inputs import as_usage_error
 from clickhouse_sim.verify.reading.rows import read_rows, types_of
-from clickhouse_sim.verify.reading.stated import as_usage_error
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import BadArguments, ClickHouseError, NetworkError
 from replica.protocol.quoting import unescape

@@ -12,11 +12,11 @@ from collections.abc import Sequence
 
 from clickhouse_sim.faults.catalog import Effect, Kind
 from clickhouse_sim.sql.execute.request import Client
-from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import History, Hit, Sender, Statement
 from clickhouse_sim.verify.injection.balancer import Balancer
 from clickhouse_sim.verify.injection.lag import BLOCKED_SECONDS, LagPolicy
+from clickhouse_sim.verify.injection.listener import Listener
 from coordinator.primitives.shielded import shielded
 from replica.api.errors import QueryWasCancelled
 

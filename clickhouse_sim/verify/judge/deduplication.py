@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.statements import History
 from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, RowSource
 from replica.api.fault_points import Point
 from replica.protocol.plurals import listed
@@ -116,3 +117,10 @@ def replicated_engine(seen: Observation) -> str:
 
 def _named(tables: set[str]) -> str:
     return listed(sorted(tables)) if len(tables) <= _NAMED_TABLES else f"{min(tables)} and the insert's other tables"
+
+
+def ends_deduplicated_copy(clean: History, attempt: Attempt) -> bool:
+    """Return True for the last block of an INSERT … SELECT from a table, if only its id can stop a retry."""
+    statement, source = clean.statement_of(attempt), attempt.options.row_source
+    has_id = source is RowSource.STABLE_SELECT or (source is RowSource.UNSTABLE_SELECT and bool(attempt.token))
+    return has_id and statement.is_insert and bool(statement.reads) and attempt is statement.attempts[-1]

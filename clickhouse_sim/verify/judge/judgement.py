@@ -20,6 +20,7 @@ from clickhouse_sim.verify.judge.gaps.safer_model import (
     reliance_on_unmerged_part,
 )
 from clickhouse_sim.verify.judge.retries import was_stored_by_retry
+from clickhouse_sim.verify.judge.stated import failed_checks, stated_differences
 from clickhouse_sim.verify.judge.tables.comparison import Keys, differences, has_copies, unchecked_totals
 from clickhouse_sim.verify.judge.tables.definitions import missing_table, wrong_definition
 from clickhouse_sim.verify.judge.tables.side_tables import SideWrites, is_start_log, side_writes
@@ -67,7 +68,7 @@ NOT_FIRED = inconclusive(
 
 def judge_stated(seen: Observation) -> Judgement:
     """Judge the tables by `--expect` and `--assert` alone."""
-    found, failed = seen.stated.differences, seen.stated.failed
+    found, failed = stated_differences(seen.stated), failed_checks(seen.stated)
     if not (found or failed):
         return PASSED
     if not found:
@@ -91,7 +92,8 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
     found = list(differences(clean.tables, seen.tables, keys))
     start_logs = [difference.table for difference in found if is_start_log(difference, seen, clean, keys)]
     found = [difference for difference in found if difference.table not in start_logs]
-    found += [stated for stated in seen.stated.differences if stated.table not in {other.table for other in found}]
+    differing = {difference.table for difference in found}
+    found += [stated for stated in stated_differences(seen.stated) if stated.table not in differing]
     left = list(differences(Tables({}, {}), seen.leftovers, {}))
     is_beside_other = all(hit.injection.fault.adds_client for hit in seen.hits)  # nothing has failed
     side = SideWrites() if is_beside_other else side_writes(seen, clean, [*found, *left], keys)

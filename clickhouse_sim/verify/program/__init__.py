@@ -1,1 +1,1 @@
-"""Run the program under a schedule, with its restarts and background processes."""
+"""Run the user's program under a schedule, with its restarts, background processes and sources."""

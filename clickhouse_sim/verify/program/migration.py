@@ -11,8 +11,7 @@ from clickhouse_sim.access.redaction import learn
 from clickhouse_sim.sql.text.script import split_script
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.program import migration_runner
-from clickhouse_sim.verify.reading.inputs import schema_text
-from clickhouse_sim.verify.reading.stated import as_usage_error
+from clickhouse_sim.verify.reading.inputs import as_usage_error, schema_text
 
 # goose, sql-migrate and dbmate keep the statements that undo a migration in the same file, after such a line.
 _ROLLBACK = re.compile(r"^[ \t]*--[ \t]*(?:\+goose +down|\+migrate +down|migrate:down)\b", re.I | re.MULTILINE)

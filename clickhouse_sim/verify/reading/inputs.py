@@ -35,3 +35,14 @@ def schema_text(path: Path | None) -> str:
             return read_sql(file)
     except UndecodableText as problem:
         raise BadOptions(f"{path}: {problem.message}") from None
+
+
+@contextmanager
+def as_usage_error(option: str) -> Iterator[None]:
+    """Raise an error in the file or query of an option as BadOptions, which names that option."""
+    try:
+        yield
+    except ClickHouseError as error:
+        raise BadOptions(f"{option}: {error.message}") from None
+    except OSError as error:
+        raise BadOptions(f"{option}: cannot read the file: {error.strerror}") from None

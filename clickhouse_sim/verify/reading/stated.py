@@ -1,10 +1,9 @@
-"""Check the result that the user stated with `--expect`, `--assert` and `--until`."""
+"""Read the files, tables and queries that the user named in `--expect`, `--assert` and `--until`."""
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from numbers import Number
 from pathlib import Path
@@ -13,14 +12,12 @@ from typing import Protocol
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.query.sources.sources import GivenSource
 from clickhouse_sim.sql.text.references import TableName
-from clickhouse_sim.verify.history.tables import Contents, Roles, Stated, Tables
-from clickhouse_sim.verify.judge.tables.comparison import differences
-from clickhouse_sim.verify.judge.tables.table_choice import resolved_name
+from clickhouse_sim.verify.history.tables import Answer, Contents, Roles, Stated, Tables, resolved_name
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.reading.expected_file import file_format, read_expected
+from clickhouse_sim.verify.reading.inputs import as_usage_error
 from clickhouse_sim.verify.reading.operands import seen_values
 from clickhouse_sim.verify.reading.rows import read_rows
-from clickhouse_sim.verify.report import Difference
 from replica.api import errors
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.protocol.quoting import abbreviated
@@ -75,29 +72,30 @@ def check_options(options: Options, check_query: Callable[[str], object]) -> Non
             check_query(sql)
 
 
-def check_stated(reader: Reader, options: Options, tables: Tables, first: Stated | None) -> Stated:
-    """`first` is the result for the first run.
+def read_stated(reader: Reader, options: Options, tables: Tables, first: Stated | None) -> Stated:
+    """Read the values for `--expect` and `--assert`. `first` is the result for the first run, with the parsed files.
 
-    In the first run, a file, table or query that cannot be used raises BadOptions. Later it is a finding.
+    In the first run, a file, table or query that cannot be used raises BadOptions. In a later run a fault is to
+    blame, so the error is recorded.
     """
     if not (options.expect or options.assertions):
         return Stated()
     files = first.files if first else _read_files(reader, options, tables)
-    found: list[Difference] = []
-    failed: list[str] = []
+    found, unreadable = {}, {}
     for parts, wanted in files.items():
         name = TableName(*parts)
         try:
-            actual = reader.contents(name, wanted)
+            found[parts] = reader.contents(name, wanted)
         except ClickHouseError as error:
             if first is None:
                 raise BadOptions(f"--expect {name}: {error.message}") from None
-            failed.append(f"{name} cannot be read: {error.message} ({error.name}).")
-        else:
-            found += differences(Tables({str(name): wanted}, {}), Tables({str(name): actual}, {}), {})
-    failed += filter(None, (_failure(sql, reader, is_first=first is None) for sql in options.assertions))
+            unreadable[parts] = f"{error.message} ({error.name})"
+    answers = [
+        (_shown(sql), [_answer(sql, reader, replica, is_first=first is None) for replica in reader.replicas_for(sql)])
+        for sql in options.assertions
+    ]
     stated = {*map(".".join, files), *map(tables.shown, reader.read), *(first.tables if first else ())}
-    return Stated(tuple(found), tuple(failed), frozenset(stated), files)
+    return Stated(files, found, unreadable, answers, frozenset(stated))
 
 
 def _read_files(reader: Reader, options: Options, tables: Tables) -> dict[tuple[str, str], Contents]:
@@ -130,29 +128,22 @@ def _read_file(reader: Reader, name: TableName, path: Path, key: Sequence[str] |
     return contents.projected(compared)
 
 
-def _failure(sql: str, reader: Reader, *, is_first: bool) -> str:
-    """Return a sentence unless the query returns rows on every replica, and all their values are true."""
-    outcomes = defaultdict(list)
-    for replica in reader.replicas_for(sql):
-        try:
-            values = reader.values(sql, replica)
-            if other := [value for value in values if value not in (0, 1, None)]:
-                raise BadArguments(
-                    f"it returns {abbreviated(str(other[0]), 40)} instead of true or false. "
-                    "Select a condition, such as count() = 4"
-                )
-        except ClickHouseError as error:
-            if is_first:
-                raise BadOptions(f"{_option(sql)}: {error.message}") from None
-            outcomes[f"fails ({error.message})", ""].append(replica)
-        else:
-            if not values:
-                outcomes["returns no rows", ""].append(replica)
-            elif not all(values):
-                seen = seen_values(sql, partial(reader.values, replica=replica))
-                outcomes["is not true", f" ({seen})" if seen else ""].append(replica)
-    found = " and ".join(f"{outcome} on {', '.join(where)}{seen}" for (outcome, seen), where in outcomes.items())
-    return found and f"The assertion `{_shown(sql)}` {found}."
+def _answer(sql: str, reader: Reader, replica: str, *, is_first: bool) -> Answer:
+    """Run the query of an assertion on one replica."""
+    try:
+        values = reader.values(sql, replica)
+        if other := [value for value in values if value not in (0, 1, None)]:
+            raise BadArguments(
+                f"it returns {abbreviated(str(other[0]), 40)} instead of true or false. "
+                "Select a condition, such as count() = 4"
+            )
+    except ClickHouseError as error:
+        if is_first:
+            raise BadOptions(f"{_option(sql)}: {error.message}") from None
+        return Answer(replica, error=error.message)
+    # The tables are gone by the time the run is judged, so the operands must be read now.
+    operands = "" if all(values) else seen_values(sql, partial(reader.values, replica=replica))
+    return Answer(replica, frozenset(values), operands)
 
 
 def is_reached(run_query: Callable[[], Iterable[Sequence[object]]]) -> bool:
@@ -178,13 +169,3 @@ def _shown(sql: str) -> str:
 
 def _option(sql: str) -> str:
     return f"--assert {_shown(sql)!r}"
-
-
-@contextmanager
-def as_usage_error(option: str) -> Iterator[None]:
-    try:
-        yield
-    except ClickHouseError as error:
-        raise BadOptions(f"{option}: {error.message}") from None
-    except OSError as error:
-        raise BadOptions(f"{option}: cannot read the file: {error.strerror}") from None

@@ -1,1 +1,1 @@
-"""Decide the cells of one task: run their schedules, and the variants that those runs call for."""
+"""Choose the runs of a verification, execute them, and repeat those that call for a variant."""

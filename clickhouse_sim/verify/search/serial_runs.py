@@ -60,7 +60,7 @@ class SerialRuns:
             seen,
             tables=replace(seen.tables, contents=contents),
             leftovers=Tables({name: left[name] for name in left.keys() - contents.keys()}, {}),
-            stated=replace(seen.stated, differences=()),
+            stated=replace(seen.stated, found={}),
         )
 
     def add_live_table(self, sample: LiveRows, path: Path | None) -> None:

@@ -1,7 +1,7 @@
 """Verify a program without a cluster or a process. Its runs are constructed from tables in memory.
 
 A program is a coroutine function that takes a `Session`. Everything else is real: the plan, the firing of faults, the
-variants, the oracle and the reports.
+variants, the judge and the reports.
 """
 
 import asyncio

@@ -11,12 +11,11 @@ from functools import partial
 from clickhouse_sim.sql.query.select import Query
 from clickhouse_sim.sql.statements.parse import parse_statements
 from clickhouse_sim.throwaway.cluster import ThrowawayCluster
-from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.model.declared import other_writers
 from clickhouse_sim.verify.backends.model.recording.recording import RecordingServer, load_dictionaries, observed
 from clickhouse_sim.verify.backends.model.tables.contents import Unused, read_definitions, read_tables
-from clickhouse_sim.verify.backends.model.tables.expectations import check_options, check_stated
+from clickhouse_sim.verify.backends.model.tables.expectations import check_options, read_stated
 from clickhouse_sim.verify.backends.model.tables.goal import goal_rows
 from clickhouse_sim.verify.backends.model.trial import Trial
 from clickhouse_sim.verify.history.observation import Exit, Observation
@@ -25,8 +24,10 @@ from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.injection.balancer import address_variables
+from clickhouse_sim.verify.injection.listener import Listener
 from clickhouse_sim.verify.options import BadOptions, Options
-from clickhouse_sim.verify.reading.stated import as_usage_error, invalid_goal, is_reached
+from clickhouse_sim.verify.reading.inputs import as_usage_error
+from clickhouse_sim.verify.reading.stated import invalid_goal, is_reached
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.statements.definitions import definitions_in
 from clickhouse_sim.verify.statements.description import facts_of
@@ -139,7 +140,7 @@ class ModelBackend:
                 tables = replace(tables, definitions=definitions_in(read_definitions(cluster)))
             trial.is_comparing = False  # an assertion about the rows of a refresh must not pass for lack of them
             if (first or exit.status == 0) and not trial.refused_use:
-                stated = check_stated(cluster, self._options, tables, first)
+                stated = read_stated(cluster, self._options, tables, first)
             is_late = self._writes() > writes
         except errors.ClickHouseError as error:
             problem = f"{error.message} ({error.name})"

@@ -10,7 +10,6 @@ from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.query_settings import amount
 from clickhouse_sim.throwaway.replica_set import ReplicaSet
-from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.model.lag.lag import Lag
 from clickhouse_sim.verify.backends.model.merges import merge_parts
 from clickhouse_sim.verify.history.attempts import Attempt
@@ -18,6 +17,7 @@ from clickhouse_sim.verify.history.places import Places
 from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.injection.firing import Firing
+from clickhouse_sim.verify.injection.listener import Listener
 from clickhouse_sim.verify.options import Options
 from replica.api.errors import TimeoutExceeded
 from replica.api.fault_points import Point

@@ -22,7 +22,6 @@ from clickhouse_sim.sql.execute.request import Client
 from clickhouse_sim.sql.statements.create.create import DerivedCreate
 from clickhouse_sim.sql.statements.parse import Parsed
 from clickhouse_sim.throwaway.replica_set import ReplicaSet
-from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.model.effects import Effects, effects_of, tables_named
 from clickhouse_sim.verify.backends.model.firing import Faults
 from clickhouse_sim.verify.backends.model.lag.lag import Copy, Lag, identity
@@ -42,6 +41,7 @@ from clickhouse_sim.verify.history.statements import (
 )
 from clickhouse_sim.verify.injection.balancer import move_on
 from clickhouse_sim.verify.injection.lag import BLOCKED_SECONDS, LagPolicy
+from clickhouse_sim.verify.injection.listener import Listener
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import COORDINATOR, PROGRAM, Cause
 from clickhouse_sim.verify.statements.clock.recorder import ScopeRecorder

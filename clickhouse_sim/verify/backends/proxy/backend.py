@@ -9,7 +9,6 @@ from functools import cache, partial
 
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.sql.query.mirror.definitions import quoted
-from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.proxy.blind_spots import blind_spots, row_counts
 from clickhouse_sim.verify.backends.proxy.contents import (
@@ -32,9 +31,11 @@ from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.injection.balancer import address_variables
+from clickhouse_sim.verify.injection.listener import Listener
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.reading.connection import Server
-from clickhouse_sim.verify.reading.stated import as_usage_error, check_options, check_stated, is_reached
+from clickhouse_sim.verify.reading.inputs import as_usage_error
+from clickhouse_sim.verify.reading.stated import check_options, is_reached, read_stated
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.statements.definitions import definitions_in
 from clickhouse_sim.verify.statements.description import facts_of
@@ -169,7 +170,7 @@ class ServerBackend:
         seen = replace(seen, may_have_dropped_rows=self._conclude_inserts())
         if (first or seen.exit.status == 0) and not trial.unfollowed:
             reader = SettledServers(self._ledgers, self._options.database, seen.tables)
-            seen = replace(seen, stated=check_stated(reader, self._options, seen.tables, first))
+            seen = replace(seen, stated=read_stated(reader, self._options, seen.tables, first))
         views = [table for table in trial.lag.copies() if table.engine.endswith("View")]
         return replace(
             seen,

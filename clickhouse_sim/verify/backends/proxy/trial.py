@@ -13,7 +13,6 @@ from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.session.context import Context, Profile
 from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.sql.text.script import next_statement
-from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.proxy.firing import ProxyFaults, Replicas
 from clickhouse_sim.verify.backends.proxy.inserts import Insert
 from clickhouse_sim.verify.backends.proxy.lag import Lag
@@ -26,6 +25,7 @@ from clickhouse_sim.verify.history.schedule import Conditions, Staleness
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.injection.balancer import move_on
 from clickhouse_sim.verify.injection.lag import LagPolicy
+from clickhouse_sim.verify.injection.listener import Listener
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.reading.connection import QUERY_SECONDS, Server
 from clickhouse_sim.verify.report import Cause

@@ -1,1 +1,1 @@
-"""Find the cause and the remedy of a run that the oracle has judged. Nothing here can change a verdict."""
+"""Find the cause and the remedy of a run that has been judged. Nothing here can change a verdict."""

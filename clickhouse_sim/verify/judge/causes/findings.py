@@ -71,7 +71,7 @@ _CHANGED_RETRY = (
 
 
 def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cause | None:
-    """Return a cause unless the run is right. Where the oracle's reason is the whole cause, that is returned.
+    """Return a cause unless the run is right. Where the judgement's reason is the whole cause, that is returned.
 
     Wrong rows after a fault are first explained from the run's own statements. If the search has found that the run
     ends better without lag, or with its retries in another second, that finding is then added.

@@ -8,11 +8,11 @@ from clickhouse_sim.sql.text.lexer import tokens
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import parse_schedule
 from clickhouse_sim.verify.history.statements import Sender, Statement
+from clickhouse_sim.verify.judge.deduplication import ends_deduplicated_copy
 from clickhouse_sim.verify.judge.gaps.open_inserts import beyond_proxy
 from clickhouse_sim.verify.judge.tables.live_tables import live_tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import Cause
-from clickhouse_sim.verify.search.plan.table import ends_deduplicated_copy
 from replica.api.commands import AttachPartition, MovePartition
 from replica.api.errors import QueryWasCancelled, TimeoutExceeded, UnknownStatusOfInsert
 from replica.api.fault_points import Point

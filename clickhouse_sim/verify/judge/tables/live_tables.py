@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.tables import Definition, Definitions
-from clickhouse_sim.verify.judge.tables.table_choice import resolved_name
+from clickhouse_sim.verify.history.tables import Definition, Definitions, resolved_name
 from clickhouse_sim.verify.options import BadOptions, Options
 from replica.api.commands import (
     DECLARED_ENGINES,

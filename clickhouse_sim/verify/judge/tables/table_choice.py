@@ -9,38 +9,19 @@ from dataclasses import replace
 from functools import reduce
 from itertools import groupby
 
-from clickhouse_sim.sql.text.table_name import parse_table_name
-from clickhouse_sim.verify.history.tables import Contents, Tables
+from clickhouse_sim.verify.history.tables import Contents, Tables, matching_names, resolved_name
 from clickhouse_sim.verify.options import BadOptions
-from replica.protocol.quoting import did_you_mean
 
 _WORD = re.compile(r"[^\W_]+")
 
 
-def resolved_name(option: str, given: str, known: Collection[str]) -> str:
-    """Return a table's full name. The database may be omitted if the name is unique. Raises BadOptions."""
-    if len(matches := _matches(given, known)) == 1:
-        return matches[0]
-    if not known:
-        raise BadOptions(f"{option} {given}: there are no tables after the run. Create them with --schema")
-    hint = "" if matches else did_you_mean(given, [*known, *(each.partition(".")[2] for each in known)])
-    raise BadOptions(f"{option} {given} must name one of the tables {', '.join(matches or known)}.{hint}")
-
-
 def stored_table(option: str, given: str, tables: Tables) -> str:
     """As `resolved_name`, for the compared tables. A Distributed table stands for its local one."""
-    if _matches(given, tables.contents) or not _matches(given, tables.distributed):
+    if matching_names(given, tables.contents) or not matching_names(given, tables.distributed):
         return resolved_name(option, given, tables.contents)
     if (local := tables.shown(resolved_name(option, given, tables.distributed))) not in tables.contents:
         raise BadOptions(f"{option} {given}: its local table is missing or stores no rows. Name a table that does")
     return local
-
-
-def _matches(given: str, known: Collection[str]) -> list[str]:
-    database, table = parse_table_name(given)
-    if exact := [name for name in (f"{database}.{table}", given) if name in known]:
-        return exact[:1]
-    return [name for name in known if name.partition(".")[2] in (given, given.strip('`"'))]
 
 
 def selected(tables: Tables, names: Sequence[str], *, strict: bool) -> Tables:
@@ -53,7 +34,7 @@ def selected(tables: Tables, names: Sequence[str], *, strict: bool) -> Tables:
     kept = {
         tables.shown(name)
         for given in names
-        for name in _matches(given, tables.contents) or _matches(given, tables.distributed)
+        for name in matching_names(given, tables.contents) or matching_names(given, tables.distributed)
     }
     return replace(tables, contents={name: each for name, each in tables.contents.items() if name in kept})
 

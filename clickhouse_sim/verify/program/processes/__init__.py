@@ -1,1 +1,1 @@
-"""Start, watch and end the processes of the user's program."""
+"""Wait for processes and stop them, and leave none behind."""

@@ -22,10 +22,11 @@ from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.places import Places
 from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule, parse_schedule
-from clickhouse_sim.verify.history.statements import History, Statement
+from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.judge.deduplication import ends_deduplicated_copy
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.search.plan.turns import Turns
-from replica.api.commands import FlushDistributed, Mutate, PartitionCommand, RowSource
+from replica.api.commands import FlushDistributed, Mutate, PartitionCommand
 from replica.api.errors import TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.protocol.plurals import counted
@@ -81,13 +82,6 @@ def kills_program(options: Options, clean: Observation) -> bool:
     if options.restart is not None or options.migration:
         return options.is_restarted
     return clean.exit.has_used_state or bool(clean.history.traffic.services or options.driver or options.more_input)
-
-
-def ends_deduplicated_copy(clean: History, attempt: Attempt) -> bool:
-    """Return True for the last block of an INSERT … SELECT from a table, if only its id can stop a retry."""
-    statement, source = clean.statement_of(attempt), attempt.options.row_source
-    has_id = source is RowSource.STABLE_SELECT or (source is RowSource.UNSTABLE_SELECT and bool(attempt.token))
-    return has_id and statement.is_insert and bool(statement.reads) and attempt is statement.attempts[-1]
 
 
 class Plan:

@@ -1,1 +1,1 @@
-"""The functions of each variant, by subject. They read a `Search` and change nothing."""
+"""The ways in which a run is repeated. `variants.py` lists them, and each subject has a module."""

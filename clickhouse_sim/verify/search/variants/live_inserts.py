@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, Staleness
+from clickhouse_sim.verify.judge.deduplication import ends_deduplicated_copy
 from clickhouse_sim.verify.judge.gaps.open_inserts import kill_after_new_query, spans, unlinking_swaps
-from clickhouse_sim.verify.search.plan.table import ends_deduplicated_copy
 from clickhouse_sim.verify.search.variants.knowledge import Outcome, Search
 
 

@@ -1,1 +1,1 @@
-"""Find the partitions that a server computes from its clock, with the parser of the embedded engine."""
+"""Follow values from the clock of a server through the definitions of its tables and views."""

@@ -8,8 +8,9 @@ import pytest
 
 from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.model.tables.contents import read_tables
-from clickhouse_sim.verify.backends.model.tables.expectations import check_options, check_stated
+from clickhouse_sim.verify.backends.model.tables.expectations import check_options, read_stated
 from clickhouse_sim.verify.history.tables import Stated
+from clickhouse_sim.verify.judge.stated import failed_checks, stated_differences
 from clickhouse_sim.verify.options import BadOptions, Options
 
 SCHEMA = """
@@ -56,7 +57,7 @@ def tables(cluster):
 def expect(cluster, tables, tmp_path):
     def expect(table, name, data, **options):
         (tmp_path / name).write_bytes(data.encode() if isinstance(data, str) else data)
-        return check_stated(cluster, Options((), expect={table: tmp_path / name}, **options), tables)
+        return read_stated(cluster, Options((), expect={table: tmp_path / name}, **options), tables)
 
     return expect
 
@@ -67,12 +68,12 @@ def parquet(**columns):
 
 
 def counts(stated):
-    return [(each.lost, each.duplicated, each.changed) for each in stated.differences]
+    return [(each.lost, each.duplicated, each.changed) for each in stated_differences(stated)]
 
 
 @pytest.mark.slow
 def test_nothing_is_stated_by_default(cluster, tables):
-    assert check_stated(cluster, Options(()), tables) == Stated()
+    assert read_stated(cluster, Options(()), tables) == Stated()
 
 
 @pytest.mark.slow
@@ -107,7 +108,7 @@ def test_a_file_is_compared_in_its_columns(expect, table, name, data, expected):
 
 
 def test_every_replica_is_compared(expect):
-    (difference,) = expect("apart", "a.csv", "id\n1\n").differences
+    (difference,) = stated_differences(expect("apart", "a.csv", "id\n1\n"))
     assert (difference.table, difference.replicas, difference.changed) == ("default.apart", ("r2",), 1)
 
 
@@ -120,7 +121,8 @@ def test_a_key_limits_the_columns_except_in_a_merging_table(expect):
 
 @pytest.mark.parametrize(("table", "data"), [("spread", "id\n1\n2\n"), ("names", "name\nA\nNONE\n")])
 def test_the_tables_behind_a_name_count_as_stated(expect, table, data):
-    assert expect(table, "a.csv", data) == Stated(tables=frozenset({f"default.{table}", "default.events"}))
+    stated = expect(table, "a.csv", data)
+    assert (stated.tables, counts(stated), failed_checks(stated)) == ({f"default.{table}", "default.events"}, [], ())
 
 
 @pytest.mark.parametrize(
@@ -151,19 +153,19 @@ def test_mistakes_are_found_before_a_run(tmp_path):
 def test_two_files_for_one_table_are_refused(cluster, tables, tmp_path):
     (path := tmp_path / "a.csv").touch()
     with pytest.raises(BadOptions, match="already a file"):
-        check_stated(cluster, Options((), expect={"events": path, "default.events": path}), tables)
+        read_stated(cluster, Options((), expect={"events": path, "default.events": path}), tables)
 
 
 def test_a_later_run_needs_no_file_and_a_missing_table_is_a_finding(cluster, tables, tmp_path):
     (path := tmp_path / "a.csv").write_text("id\n1\n")
     options = Options((), expect={"gone": path}, assertions=("SELECT count() = 1 FROM gone",))
     cluster.sql("CREATE VIEW gone AS SELECT 1 AS id")
-    first = check_stated(cluster, options, tables)
+    first = read_stated(cluster, options, tables)
     cluster.sql("DROP TABLE gone")
     path.unlink()
-    later = check_stated(cluster, options, tables, first)
-    assert (counts(first), first.failed, counts(later)) == ([], (), [(1, 0, 0)])
-    assert "gone" in later.failed[0].partition("fails")[2]
+    later = read_stated(cluster, options, tables, first)
+    assert (counts(first), failed_checks(first), counts(later)) == ([], (), [(1, 0, 0)])
+    assert "gone" in failed_checks(later)[0].partition("fails")[2]
 
 
 @pytest.mark.parametrize(
@@ -182,9 +184,9 @@ def test_a_later_run_needs_no_file_and_a_missing_table_is_a_finding(cluster, tab
     ],
 )
 def test_assertion(cluster, tables, sql, outcome, read):
-    stated = check_stated(cluster, Options((), assertions=(sql,)), tables)
+    stated = read_stated(cluster, Options((), assertions=(sql,)), tables)
     expected = (f"The assertion `{sql}` {outcome}.",) if outcome else ()
-    assert stated.failed == expected
+    assert failed_checks(stated) == expected
     assert stated.tables == {f"default.{read}"}
 
 
@@ -205,7 +207,7 @@ def test_assertion(cluster, tables, sql, outcome, read):
     ],
 )
 def test_a_false_assertion_shows_the_values_that_it_saw(cluster, tables, sql, seen):
-    [failure] = check_stated(cluster, Options((), assertions=(sql,)), tables).failed
+    [failure] = failed_checks(read_stated(cluster, Options((), assertions=(sql,)), tables))
     assert failure.partition(" is not true on r1, r2")[2] == (f" ({seen})." if seen else ".")
 
 
@@ -224,5 +226,5 @@ def test_a_false_assertion_shows_the_values_that_it_saw(cluster, tables, sql, se
 )
 def test_a_bad_assertion_is_a_usage_error_and_changes_nothing(cluster, tables, sql, message):
     with pytest.raises(BadOptions, match=message):
-        check_stated(cluster, Options((), assertions=(sql,)), tables)
+        read_stated(cluster, Options((), assertions=(sql,)), tables)
     assert cluster.sql("SELECT count() FROM events") == [(2,)]

@@ -35,11 +35,11 @@ def check_options(options: Options) -> None:
     stated.check_options(options, _query)
 
 
-def check_stated(cluster: ThrowawayCluster, options: Options, tables: Tables, first: Stated | None = None) -> Stated:
-    """See `stated.check_stated`."""
+def read_stated(cluster: ThrowawayCluster, options: Options, tables: Tables, first: Stated | None = None) -> Stated:
+    """See `stated.read_stated`."""
     if first is None:
         check_options(options)
-    return stated.check_stated(_Reader(cluster, tables), options, tables, first)
+    return stated.read_stated(_Reader(cluster, tables), options, tables, first)
 
 
 class _Reader:

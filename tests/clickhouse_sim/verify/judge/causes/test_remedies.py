@@ -13,7 +13,7 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
 
-VERIFY = ROOT / "clickhouse_sim/verify"
+JUDGE = ROOT / "clickhouse_sim/verify/judge"
 ROWS = [(n, f"n{n}") for n in (1, 2, 3, 4)]
 ALL = "values('events', (1, 2, 3, 4))"
 TOKEN = "insert_deduplication_token"
@@ -788,9 +788,11 @@ def kinds_in(paths):
 
 def test_every_cause_of_wrong_rows_has_a_case():
     """Those of shards, results, checkpoints, flushes, sessions, sources and other clients are elsewhere."""
-    kinds = kinds_in(
-        [*(VERIFY / "explain").glob("*.py"), VERIFY / "oracle/dropped_inserts.py", VERIFY / "oracle/shards.py"]
-    ) - {"gave-up"}
+    kinds = kinds_in([*(JUDGE / "causes").glob("*.py"), JUDGE / "dropped_inserts.py", JUDGE / "tables/shards.py"]) - {
+        "gave-up"
+    }
     topics = ("shards", "results", "checkpoints", "shared_flushes", "session_causes", "sources", "migrations")
-    elsewhere = kinds & kinds_in([ROOT / f"tests/clickhouse_sim/verify/test_{topic}.py" for topic in topics])
+    elsewhere = kinds & kinds_in(
+        [next(ROOT.glob(f"tests/clickhouse_sim/verify/**/test_{name}.py")) for name in topics]
+    )
     assert kinds == {each.kind for each in CASES} | elsewhere

@@ -85,7 +85,9 @@ def safe_retry(seen, clean=None):
 
 
 def test_no_text_is_longer_than_a_remedy_may_be():
-    for path in (path for name in ("explain", "oracle") for path in ROOT.glob(f"clickhouse_sim/verify/{name}/*.py")):
+    paths = list(ROOT.glob("clickhouse_sim/verify/judge/**/*.py"))
+    assert paths
+    for path in paths:
         tree = ast.parse(path.read_text())
         docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
         for node in set(ast.walk(tree)) - docstrings:
