@@ -7,7 +7,8 @@ from collections.abc import Coroutine, Iterable
 from typing import Any, Protocol
 
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster, past
-from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, let_start_by_force, wait_for_clients, within
+from clickhouse_sim.simulation.harness.forced_start import let_start_by_force
+from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, wait_for_clients, within
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session

@@ -15,9 +15,10 @@ from clickhouse_sim.simulation.faults.statement_commits import StatementFaults
 from clickhouse_sim.simulation.harness.client import LONGEST_WAY_SECONDS
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster, past
 from clickhouse_sim.simulation.harness.configurations import POOLS
+from clickhouse_sim.simulation.harness.forced_start import force_starts
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import RunReport, run_fields
-from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, force_starts, heal, prepared
+from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, heal, prepared
 from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.model.merging_tables import merging_table

@@ -14,16 +14,10 @@ from clickhouse_sim.simulation.faults.kinds import Scene
 from clickhouse_sim.simulation.faults.late_block import LateBlock
 from clickhouse_sim.simulation.harness.cluster import NO_TARGETS, SimulatedCluster, past
 from clickhouse_sim.simulation.harness.configurations import POOLS, RETRIES
+from clickhouse_sim.simulation.harness.forced_start import force_starts
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import Report, run_fields
-from clickhouse_sim.simulation.harness.run import (
-    CONVERGENCE_SECONDS,
-    force_starts,
-    heal,
-    prepared,
-    wait_for_clients,
-    within,
-)
+from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, heal, prepared, wait_for_clients, within
 from clickhouse_sim.simulation.model.plans import Plan
 from clickhouse_sim.simulation.model.standard_table import REPLICAS, TABLE
 from clickhouse_sim.simulation.properties.active_is_registered import check_shown

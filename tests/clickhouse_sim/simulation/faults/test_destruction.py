@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from clickhouse_sim.simulation.harness.run import let_start_by_force
+from clickhouse_sim.simulation.harness.forced_start import let_start_by_force
 from clickhouse_sim.simulation.model.standard_table import FOLDER, keys_in
 from clickhouse_sim.simulation.world.gate import context_of
 from replica.api.commands import OptimizeTable

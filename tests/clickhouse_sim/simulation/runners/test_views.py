@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from clickhouse_sim.simulation.harness import run, views
+from clickhouse_sim.simulation.harness import forced_start, views
 from clickhouse_sim.simulation.model.plans import PLANS
 from clickhouse_sim.simulation.properties.derived_once import NAME
 from clickhouse_sim.simulation.reports.verdict import judge
@@ -51,7 +51,7 @@ def test_it_is_noticed_when_inserts_go_where_the_first_one_went(monkeypatch: pyt
 
 def test_the_operator_also_forces_view_targets_to_start(monkeypatch: pytest.MonkeyPatch) -> None:
     """A target whose only part was uncommitted at a crash stays read-only without this help."""
-    force = AsyncMock(wraps=run.let_start_by_force)
-    monkeypatch.setattr(run, "let_start_by_force", force)
+    force = AsyncMock(wraps=forced_start.let_start_by_force)
+    monkeypatch.setattr(forced_start, "let_start_by_force", force)
     simulate(1, replace(PLANS["views"], blocks_per_client=1, faults=0))
     assert len({call.args[1].znodes.table.root for call in force.call_args_list}) > 1
