@@ -11,7 +11,7 @@ import time
 from benchmarks.report import Row, compared
 from clickhouse_sim.simulation.model.plans import Plan
 from clickhouse_sim.simulation.reports.batch import silence
-from clickhouse_sim.simulation.runners.replicated import simulate
+from clickhouse_sim.simulation.runners.runner import simulate
 
 _PLAN = Plan(blocks_per_client=26, optimizes=4, interventions=4, faults=15, pause_seconds=45)
 _SEEDS = 10

@@ -50,7 +50,6 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
     "clickhouse_sim/daemons/replica.py": [("_serve", "raised after shutdown")],
     "clickhouse_sim/ingest/partition_log/broker.py": [("_flush", "raised in each waiting request")],
     "clickhouse_sim/ingest/partition_log/http_server.py": [("_respond", "logged and returned as status 500")],
-    "clickhouse_sim/simulation/ingest/processes.py": [("run_to_the_end", "raises the group's first error")],
     "clickhouse_sim/simulation/reports/verdict.py": [("judged", "becomes a failing verdict")],
     "clickhouse_sim/simulation/world/loop.py": [("end_tasks", "on_task_error receives each error")],
     "clickhouse_sim/verify/reading/connection.py": [("run", "raised in the thread that uses the result")],

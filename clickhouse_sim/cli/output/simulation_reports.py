@@ -6,39 +6,21 @@ from collections import Counter
 from typing import Any
 
 import clickhouse_sim
-from clickhouse_sim.simulation.harness.report import Course
-from clickhouse_sim.simulation.ingest.dedupe_scenario import DedupeReport
-from clickhouse_sim.simulation.ingest.partition_log_scenario import PartitionLogReport
+from clickhouse_sim.simulation.harness.report import Course, Report
 from clickhouse_sim.simulation.reports.replay import Replay
 from clickhouse_sim.simulation.reports.shrink import Cost, Shrinker
 from clickhouse_sim.simulation.reports.verdict import Verdict
-from clickhouse_sim.simulation.runners.mutating import MutationReport
-from clickhouse_sim.simulation.runners.non_replicated import PlainReport
-from clickhouse_sim.simulation.runners.registry import AnyReport
 from replica.protocol.plurals import counted
 
 
-def sentences(report: AnyReport | Course) -> list[str]:
+def sentences(report: Course) -> list[str]:
     """Describe a run's configuration, duration and result."""
     faults = ", ".join(f"{count} × {kind}" for kind, count in report.faults.items()) or "none"
     elapsed = f"{report.simulated_seconds:,.0f} simulated seconds; faults: {faults}"
-    match report:
-        case DedupeReport():
-            drawn = counted(report.gateways, "gateway")
-            remembers = "in memory" if report.capacity is None else f"with ledger capacity {report.capacity:,}"
-            return [f"Configuration: {drawn}, {remembers}", elapsed, f"{counted(report.ordered, 'event')} ordered"]
-        case PartitionLogReport():
-            cache = "without a cache" if not report.cache_bytes else f"with caches of {report.cache_bytes:,} bytes"
-            drawn = counted(report.brokers, "broker")
-            return [f"Configuration: {drawn}, {cache}", elapsed, f"{counted(report.stored, 'message')} stored"]
-    drawn = ", ".join(f"{kind} (weight {rate})" for kind, rate in report.rates.items()) or "no faults"
-    if isinstance(report, Course):
-        return [f"Configuration: {drawn}", elapsed]
-    if isinstance(report, MutationReport):
-        return [f"Configuration: {drawn}", elapsed, f"{counted(report.mutations, 'mutation')} recorded"]
-    if isinstance(report, PlainReport):
-        drawn = f"deduplication window of {report.window}, {drawn}"
-    return [f"Configuration: {drawn}", elapsed, f"{counted(len(report.acknowledged), 'block')} acknowledged"]
+    lines = [f"Configuration: {report.configuration}", elapsed]
+    if isinstance(report, Report):
+        lines.append(report.summary)
+    return lines
 
 
 # --- a replay beside its recording -------------------------------------------------------------------------------

@@ -17,9 +17,6 @@ from clickhouse_sim.simulation.faults.kinds import (
     Scene,
 )
 from clickhouse_sim.simulation.faults.swarm import drawn_rates
-from clickhouse_sim.simulation.harness.report import Course
-from clickhouse_sim.simulation.harness.sharded import ShardedCluster
-from replica.storage.runtime.environment import Chance
 
 
 class Faults:
@@ -49,14 +46,6 @@ class Faults:
         self._enabled = [kind for kind in kinds for _ in range(self.rates[kind.name])]
         self.seen: Counter[str] = Counter()
 
-    @classmethod
-    def of_shards(cls, cluster: ShardedCluster, chance: Chance, longest_down_seconds: int) -> Faults:
-        """Return the faults of all servers of a sharded cluster. None of them destroys data."""
-        return cls(
-            Scene(cluster.world, chance, cluster.replicas, cluster.start, cluster.client_behavior),
-            longest_down_seconds,
-        )
-
     async def inject(self, count: int, pause_seconds: int) -> None:
         """Inject faults at random replicas, each after a random pause of up to `pause_seconds`."""
         for _ in range(count):
@@ -76,10 +65,6 @@ class Faults:
     def enabled(self) -> dict[str, int]:
         """The rates of those kinds that this history has at all."""
         return {kind: rate for kind, rate in self.rates.items() if rate}
-
-    def course(self, sometimes: dict[str, int]) -> Course:
-        """Describe the history so far. The counts become plain dicts, because `asdict` garbles a Counter."""
-        return Course(self._scene.world.now(), dict(sorted(self.seen.items())), self.enabled, dict(sometimes))
 
     def _begin(self, kind: FaultKind, name: str) -> None:
         end = kind.begin(self._scene, name)

@@ -1,14 +1,13 @@
-"""The world of the sharded plans: servers with a topology, and the phases of a run under faults."""
+"""The cluster of the sharded plans: servers with a topology, and any number of replicated tables."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterable
-from typing import Any, Protocol
+from typing import Any
 
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster, past
 from clickhouse_sim.simulation.harness.forced_start import let_start_by_force
-from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, wait_for_clients, within
+from clickhouse_sim.simulation.harness.waiting import CONVERGENCE_SECONDS, within
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
@@ -16,16 +15,6 @@ from replica.api.commands import Command
 from replica.protocol.topology import Topology
 from replica.replication.state.replicated import TableState
 from replica.server.service.server import ServerConfig
-
-_CLIENT_SECONDS = 3600
-
-
-class Injection(Protocol):
-    """See `Faults`."""
-
-    async def inject(self, count: int, pause_seconds: int) -> None: ...
-
-    def heal(self) -> None: ...
 
 
 class ShardedCluster(SimulatedCluster):
@@ -44,18 +33,6 @@ class ShardedCluster(SimulatedCluster):
         for name in self.replicas:
             for command in commands:
                 await self.client("operator").execute_until_done(name, command)
-
-    async def run_under(
-        self, faults: Injection, count: int, pause_seconds: int, workloads: Iterable[Coroutine[Any, Any, None]]
-    ) -> None:
-        """Run the workloads during `count` faults, heal, and wait for them to end. Raises DidNotConverge."""
-        async with asyncio.TaskGroup() as group:
-            working = [group.create_task(each) for each in workloads]
-            await faults.inject(count, pause_seconds)
-            faults.heal()
-            forcing = group.create_task(self._keep_forcing_starts())
-            await wait_for_clients(working, _CLIENT_SECONDS)
-            forcing.cancel()
 
     async def converge(self) -> None:
         """Wait until each replica of each shard is writable and has executed its log. Raises DidNotConverge."""
@@ -80,7 +57,8 @@ class ShardedCluster(SimulatedCluster):
                 return f"{name} {reason}"
         return None
 
-    async def _keep_forcing_starts(self) -> None:
+    async def keep_forcing_starts(self) -> None:
+        """Apply `let_start_by_force` to every replicated table, until cancelled."""
         session = await self.observer()
         try:
             while True:

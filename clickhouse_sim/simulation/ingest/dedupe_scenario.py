@@ -28,16 +28,21 @@ from clickhouse_sim.ingest.gateway import (
     deliver,
 )
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.harness.report import RunReport, run_fields
-from clickhouse_sim.simulation.harness.run import prepared
+from clickhouse_sim.simulation.harness.report import Course
+from clickhouse_sim.simulation.harness.workload import Client, Result
 from clickhouse_sim.simulation.ingest.client import DEADLINE_SECONDS, IngestClient, Process
 from clickhouse_sim.simulation.ingest.dedupe_properties import EMPTIES, DedupeRecord, check_record, check_statistics
-from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end, short_delay
+from clickhouse_sim.simulation.ingest.workload import (
+    CRASH,
+    MESSAGE_LOSS,
+    IngestWorkload,
+    short_delay,
+)
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
 from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.errors import ClickHouseError
+from replica.protocol.plurals import counted
 from replica.storage.runtime.environment import Chance, Clock, Environment
 
 WINDOW_SECONDS = 20
@@ -50,7 +55,7 @@ _CLOCK_STEPS = (-60, -15, -3, 3, 15, 60)
 
 
 class SimulatedLedger:
-    """A caller's ledger that no crash touches. While it is `in_trouble`, new claims are taken and end in an error."""
+    """A ledger that survives every crash. While it is `in_trouble`, it stores a new claim and then raises."""
 
     def __init__(self, capacity: int) -> None:
         self.capacity = capacity
@@ -94,38 +99,6 @@ DURABLE = DedupePlan(gateways=2, capacity=1000)
 FULL = DedupePlan(gateways=2, capacity=15)
 
 
-@dataclass(frozen=True, slots=True)
-class DedupeReport(RunReport):
-    """The statistics of a run. `lost` events were acknowledged and never ordered, because of a crash between claim
-    and effect."""
-
-    gateways: int
-    capacity: int | None
-    faults: dict[str, int]
-    ordered: int
-    dropped: int
-    ordered_twice: int
-    refused: int
-    lost: int
-
-    @property
-    def sometimes(self) -> dict[str, int]:
-        """Return how often the run reached each state that some run must reach."""
-        return {
-            "a duplicate was dropped": self.dropped,
-            "an event was ordered twice": self.ordered_twice,
-            "a full ledger refused an event": self.refused,
-            "an event was lost between claim and effect": self.lost,
-        }
-
-
-def simulate_dedupe(
-    seed: int, plan: DedupePlan = IN_MEMORY, *, tape: Tape | None = None, recording: Recording | None = None
-) -> DedupeReport:
-    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    return run_checked(*prepared(_Run, seed, plan, tape, recording))
-
-
 class _GatewayProcess(Process):
     """One life of a process with one gateway."""
 
@@ -151,7 +124,7 @@ class _GatewayProcess(Process):
         )
 
     async def answer(self, question: bytes) -> bytes:
-        """Decide on a delivery, let it take effect, say what became of it."""
+        """Decide on an event, pass it to ordering if it is accepted, and return its fate."""
         try:
             return json.dumps(await self._done(json.loads(question)["body"])).encode()
         except DedupeIdentityLedgerError as problem:
@@ -179,7 +152,7 @@ class _GatewayProcess(Process):
 
 @dataclass
 class _Monitor:
-    """Delivers each event until it is delivered. Its reservoir is its own, and durable: it never dies here."""
+    """Retries each event until a gateway decides on it. It never crashes, so its reservoir is durable."""
 
     asker: IngestClient
     chance: Chance
@@ -189,7 +162,7 @@ class _Monitor:
     reservoir: deque[dict[str, object]] = field(default_factory=deque)
 
     async def hand_in(self, event: dict[str, object]) -> None:
-        """Returns when the event is delivered, refused or in the reservoir."""
+        """Send the event until it is delivered, refused or stored in the reservoir."""
         while True:
             answer = await self._ask(event, self.route)
             if answer == {"fate": Fate.BUFFER}:
@@ -221,47 +194,61 @@ class _Monitor:
         return answer == {"refused": DedupeIdentityLedgerCapacityError.code}
 
 
-class _Run:
+class DedupeWorkload(IngestWorkload[DedupePlan, _GatewayProcess]):
     def __init__(self, tape: Tape, plan: DedupePlan, recording: Recording | None) -> None:
-        self._tape = tape
-        self._plan = plan
+        super().__init__(tape, plan, recording, [f"g{number + 1}" for number in range(plan.gateways)])
         self._ledger = None if plan.capacity is None else plan.ledger(plan.capacity)
         self._record = DedupeRecord()
-        self._gateways = [f"g{number + 1}" for number in range(plan.gateways)]
         self._lives = 0
-        self._processes = Processes(tape, self._gateways, self._make_process, recording, plan.pause_seconds)
-        self._world, self._pause = self._processes.world, self._processes.pause
-        self._monitor = _Monitor(IngestClient("monitor", self._world, recording), tape, self._gateways, self._record)
+        self._monitor = _Monitor(IngestClient("monitor", self.world, recording), tape, self.names, self._record)
 
-    async def run(self, seed: int) -> DedupeReport:
-        self._processes.start(*self._gateways)
-        replaying = asyncio.create_task(self._monitor.replay())
-        workloads = [*map(self._produce, range(self._plan.producers)), self._inject_faults()]
-        await run_to_the_end(workloads, self._drain, "not all events are delivered")
-        replaying.cancel()
-        await asyncio.sleep(DEADLINE_SECONDS)  # the last effects
+    async def setup(self) -> None:
+        self.start(*self.names)
+        self._replaying = asyncio.create_task(self._monitor.replay())
+
+    def clients(self) -> list[Client]:
+        return [*map(self._produce, range(self.plan.producers)), self._inject_faults()]
+
+    async def check(self) -> Result:
+        await self.finish(self._drain(), "not all events are delivered")
+        self._replaying.cancel()
+        await asyncio.sleep(DEADLINE_SECONDS)  # for the effects of the last requests
         self._check_statistics()
         await self._check_that_memory_empties()
-        check_record(self._record, WINDOW_SECONDS, CLEANUP_SECONDS, self._plan.capacity)
-        return self._report(seed)
+        record = self._record
+        check_record(record, WINDOW_SECONDS, CLEANUP_SECONDS, self.plan.capacity)
+        ordered = record.effects.total() + record.bypassed.total()
+        return Result(f"{counted(ordered, 'event')} ordered", {"ordered": ordered, "lost": len(record.lost())})
+
+    def course(self) -> Course:
+        record, capacity = self._record, self.plan.capacity
+        memory = "in memory" if capacity is None else f"with ledger capacity {capacity:,}"
+        sometimes = {
+            "a duplicate was dropped": sum(not decision.accepted for decision in record.decisions),
+            "an event was ordered twice": sum(count > 1 for count in (record.effects + record.bypassed).values()),
+            "a full ledger refused an event": len(record.refusals),
+            "an event was lost between claim and effect": len(record.lost()),
+        }
+        return self.course_with(f"{counted(self.plan.gateways, 'gateway')}, {memory}", sometimes)
 
     # --- producers --------------------------------------------------------------------------------------------
 
     async def _produce(self, producer: int) -> None:
-        """Events of three kinds: with an id, with node and sequence, with neither. Then all of them once more."""
+        """Send new events and repeat recent ones. At the end, send all of them again."""
         made: list[dict[str, object]] = []
-        for sequence in range(self._plan.events_per_producer):
+        for sequence in range(self.plan.events_per_producer):
             made.append(self._event(producer, sequence))
             await self._monitor.hand_in(made[-1])
-            while self._tape.choose("deliver once more", (False, True, True)):
-                await self._pause()
-                await self._monitor.hand_in(self._tape.choose("which once more", made[-1:-4:-1]))
-            await self._pause()
+            while self.tape.choose("deliver once more", (False, True, True)):
+                await self.pause()
+                await self._monitor.hand_in(self.tape.choose("which once more", made[-1:-4:-1]))
+            await self.pause()
         for event in made:
             await self._monitor.hand_in(event)
 
     def _event(self, producer: int, sequence: int) -> dict[str, object]:
-        number = producer * self._plan.events_per_producer + sequence
+        """Return an event of one of three kinds: with an id, with a node and a sequence, or with neither."""
+        number = producer * self.plan.events_per_producer + sequence
         self._record.made.add(number)
         match number % 5:
             case 0 | 2:
@@ -279,69 +266,58 @@ class _Run:
 
     async def _inject_faults(self) -> None:
         faults: dict[str, Callable[[], Awaitable[None]]] = {
-            CRASH: partial(self._processes.crash, lambda process: self._record.crashed.add(process.life)),
-            "process clock skew": partial(self._processes.step_clock, _CLOCK_STEPS),
-            MESSAGE_LOSS: self._processes.lose_messages,
+            CRASH: partial(self.crash, lambda process: self._record.crashed.add(process.life)),
+            "process clock skew": partial(self.step_clock, _CLOCK_STEPS),
+            MESSAGE_LOSS: self.lose_messages,
             "route change": self._change_the_route,
         }
         if self._ledger is not None:
             faults["ledger errors"] = self._fail_claims
-        await self._processes.inject(self._plan.faults, faults)
+        await self.inject(faults)
         self._take_route(MonitorRoute.NORMAL)
 
     async def _change_the_route(self) -> None:
-        self._take_route(self._tape.choose("route", _ROUTES))
+        self._take_route(self.tape.choose("route", _ROUTES))
 
     def _take_route(self, route: MonitorRoute) -> None:
         self._monitor.route = route
-        self._world.trace.note("monitor", f"takes the route {route}", Kind.CONFIGURES)
+        self.note("monitor", f"takes the route {route}", Kind.CONFIGURES)
 
     async def _fail_claims(self) -> None:
         assert self._ledger is not None
         self._ledger.in_trouble = True
         what = "stores claims but reports errors"
-        self._world.trace.note("ledger", what, Kind.LEDGER_ERRORS)
-        await self._pause()
+        self.note("ledger", what, Kind.LEDGER_ERRORS)
+        await self.pause()
         self._ledger.in_trouble = False
-        self._world.trace.note("ledger", "works", Kind.HEALS)
+        self.note("ledger", "works", Kind.HEALS)
 
     # --- gateways ---------------------------------------------------------------------------------------------
 
-    def _make_process(self, name: str, environment: Environment) -> _GatewayProcess:
+    def make_process(self, name: str, environment: Environment) -> _GatewayProcess:
         self._lives += 1
-        return _GatewayProcess(f"{name}, life {self._lives}", self._plan, self._ledger, self._record, environment)
+        return _GatewayProcess(f"{name}, life {self._lives}", self.plan, self._ledger, self._record, environment)
 
     # --- the end ----------------------------------------------------------------------------------------------
 
     def _check_statistics(self) -> None:
-        for name in self._gateways:
-            process = self._world.life(name).server
+        for name in self.names:
+            process = self.world.life(name).server
             check_statistics(process.life, process.gateway.get_stats(), self._record.decisions)
 
     async def _check_that_memory_empties(self) -> None:
-        """When all is past its window, wherever the clocks were set to, one event more is all that is remembered."""
-        farthest_back = self._plan.faults * max(_CLOCK_STEPS)
+        """Check that a gateway evicts every identity after its window, so that it holds only one new event.
+
+        The wait allows for every fault having set the clock back as far as it can.
+        """
+        farthest_back = self.plan.faults * max(_CLOCK_STEPS)
         await asyncio.sleep(WINDOW_SECONDS + CLEANUP_SECONDS + farthest_back)
-        for name in self._gateways:
-            gateway = self._world.life(name).server.gateway
+        for name in self.names:
+            gateway = self.world.life(name).server.gateway
             with suppress(DedupeIdentityLedgerCapacityError):
                 gateway.filter({"id": f"the last one of {name}"})
             if (size := gateway.get_stats().current_cache_size) > 1:
                 raise PropertyBroken(EMPTIES, f"{name} still holds {size} identities after their window expired")
-
-    def _report(self, seed: int) -> DedupeReport:
-        record = self._record
-        return DedupeReport(
-            *run_fields(seed, self._world),
-            self._plan.gateways,
-            self._plan.capacity,
-            dict(sorted(self._processes.seen.items())),
-            ordered=record.effects.total() + record.bypassed.total(),
-            dropped=sum(not decision.accepted for decision in record.decisions),
-            ordered_twice=sum(count > 1 for count in (record.effects + record.bypassed).values()),
-            refused=len(record.refusals),
-            lost=len(record.lost()),
-        )
 
 
 def _number(event: dict[str, object]) -> int:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from itertools import count
 from typing import Any, TypeVar
@@ -30,16 +30,22 @@ from clickhouse_sim.ingest.partition_log import (
 )
 from clickhouse_sim.ingest.partition_log.broker import Broker
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.harness.report import RunReport, run_fields
-from clickhouse_sim.simulation.harness.run import prepared
+from clickhouse_sim.simulation.harness.report import Course
+from clickhouse_sim.simulation.harness.workload import Client, Result
 from clickhouse_sim.simulation.ingest.client import IngestClient, Process
 from clickhouse_sim.simulation.ingest.judged_log import JudgedLog
 from clickhouse_sim.simulation.ingest.partition_log_properties import LogModel, WatchedStorage
-from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end, short_delay
-from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
+from clickhouse_sim.simulation.ingest.workload import (
+    CRASH,
+    MESSAGE_LOSS,
+    IngestWorkload,
+    short_delay,
+)
+from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run
 from clickhouse_sim.simulation.world.clock import SimulatedClock
 from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.tape import Tape
+from replica.protocol.plurals import counted
 from replica.storage.runtime.environment import Chance, Environment
 
 WINDOW_SECONDS = 20
@@ -72,47 +78,8 @@ WITHOUT_CACHE = PartitionLogPlan(cache_bytes=None)
 CROWDED = PartitionLogPlan(cache_bytes=600)
 
 
-@dataclass(frozen=True, slots=True)
-class PartitionLogReport(RunReport):
-    """The statistics of a run.
-
-    `narrowed` counts the probes that the cache made smaller, `fused` the messages that followed one of another
-    request in their flush, and `passed_on` the transactions that both acknowledged and pushed.
-    """
-
-    brokers: int
-    cache_bytes: int | None
-    faults: dict[str, int]
-    stored: int
-    duplicates: int
-    refused: int
-    deleted: int
-    narrowed: int
-    fused: int
-    passed_on: int
-
-    @property
-    def sometimes(self) -> dict[str, int]:
-        """Return how often the run reached each state that some run must reach."""
-        return {
-            "a duplicate returned its original": self.duplicates,
-            "a transaction was refused": self.refused,
-            "a message was deleted by retention": self.deleted,
-            "the cache narrowed a lookup": self.narrowed,
-            "requests were batched": self.fused,
-            "ack and push together": self.passed_on,
-        }
-
-
-def simulate_partition_log(
-    seed: int, plan: PartitionLogPlan = STANDARD, *, tape: Tape | None = None, recording: Recording | None = None
-) -> PartitionLogReport:
-    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    return run_checked(*prepared(_Run, seed, plan, tape, recording))
-
-
 class _Database:
-    """A `Worker` of one life: a job at a time, with a moment before its transaction and one after it."""
+    """A broker's `Worker`. It runs one job at a time, with delays for a crash before or after the commit."""
 
     def __init__(self, chance: Chance) -> None:
         self._chance = chance
@@ -167,41 +134,55 @@ class _BrokerProcess(Process):
         return {}
 
 
-@dataclass
-class _Run:
-    tape: Tape
-    plan: PartitionLogPlan
-    recording: Recording | None
-    reference: LogModel = field(default_factory=LogModel)
-    narrowed: int = 0
-    outputs: int = 0
-    passed_on: int = 0
-    made: list[PushItem] = field(default_factory=list)
-
-    async def run(self, seed: int) -> PartitionLogReport:
+class PartitionLogWorkload(IngestWorkload[PartitionLogPlan, _BrokerProcess]):
+    def __init__(self, tape: Tape, plan: PartitionLogPlan, recording: Recording | None) -> None:
+        super().__init__(tape, plan, recording, [f"b{number + 1}" for number in range(plan.brokers)])
+        self.reference = LogModel()
+        self.made: list[PushItem] = []  # the events of all producers
+        self.narrowed = 0  # the lookups that the caches of ended brokers made smaller
+        self.outputs = 0  # the derived messages that the consumer has made
+        self.passed_on = 0  # the transactions that both acknowledged and pushed
         self._ids = count(1)
         self._database_clock = SimulatedClock(asyncio.get_running_loop().time)
-        self._storage = self.plan.storage(":memory:", self._database_now)
+        self._storage = plan.storage(":memory:", self._database_now)
         self._storage.keep(self.reference)
-        self._names = [f"b{number + 1}" for number in range(self.plan.brokers)]
-        self._processes = Processes(
-            self.tape, self._names, self._make_process, self.recording, self.plan.pause_seconds
-        )
-        self._world, self._pause, self._note = self._processes.world, self._processes.pause, self._processes.note
-        self._asker = IngestClient("client", self._world, self.recording)
+        self._asker = IngestClient("client", self.world, recording)
+
+    async def setup(self) -> None:
         self._storage.configure(_QUEUE, QueueOptions(WINDOW_SECONDS))
-        self._processes.start(*self._names)
-        consuming = asyncio.create_task(self._consume())
-        workloads = [*map(self._produce, range(self.plan.producers)), self._inject_faults()]
-        await run_to_the_end(workloads, self._drained, "not all messages are stored and consumed")
-        consuming.cancel()
+        self.start(*self.names)
+        self._consuming = asyncio.create_task(self._consume())
+
+    def clients(self) -> list[Client]:
+        return [*map(self._produce, range(self.plan.producers)), self._inject_faults()]
+
+    async def check(self) -> Result:
+        await self.finish(self._drained(), "not all messages are stored and consumed")
+        self._consuming.cancel()
         self.reference.check()
-        return self._report(seed)
+        for name in self.names:
+            self._count_narrowed(self.world.life(name).server)
+        stored = sum(len(log) for log in self.reference.stored.values())
+        return Result(f"{counted(stored, 'message')} stored", {"stored": stored, "narrowed": self.narrowed})
+
+    def course(self) -> Course:
+        reference, size = self.reference, self.plan.cache_bytes
+        cache = f"with caches of {size:,} bytes" if size else "without a cache"
+        duplicates = sum(receipt.status is PushStatus.DUPLICATE for _, receipt in reference.receipts)
+        sometimes = {
+            "a duplicate returned its original": duplicates,
+            "a transaction was refused": len(reference.refused),
+            "a message was deleted by retention": sum(reference.deleted.values()),
+            "the cache narrowed a lookup": self.narrowed,
+            "requests were batched": reference.fused,
+            "ack and push together": self.passed_on,
+        }
+        return self.course_with(f"{counted(self.plan.brokers, 'broker')}, {cache}", sometimes)
 
     # --- producers and the consumer ---------------------------------------------------------------------------
 
     async def _produce(self, producer: int) -> None:
-        """New events, with some of the last ones of all producers once more; in the end all of its own."""
+        """Push new events together with recent ones of any producer. At the end, push all its events again."""
         made: list[PushItem] = []
         for number in range(self.plan.events_per_producer):
             made.append(self._event(f"{producer}.{number}"))
@@ -211,7 +192,7 @@ class _Run:
                 await self._transact(made[-1], again)
             else:
                 await self._push([made[-1], *again])
-            await self._pause()
+            await self.pause()
         for event in made:
             await self._push([event])
 
@@ -222,13 +203,13 @@ class _Run:
         return self.tape.choose("how many once more", (0, 1, 1, 2))
 
     async def _push(self, items: Sequence[PushItem]) -> None:
-        """Until it is answered."""
+        """Push the items until a broker returns their receipts."""
         self.reference.made |= {(item.partition, item.transaction_id) for item in items}
         answer = await self._insist("push", {"items": wire.push_json(items)})
         self.reference.receipts += zip(items, wire.receipts_of(answer), strict=True)
 
     async def _transact(self, event: PushItem, again: Sequence[PushItem]) -> None:
-        """A transaction of a new event; one that holds another event twice must leave nothing of its companion."""
+        """Push the event in a transaction. First send one with a duplicate, which must store none of its items."""
         companion = self._event(f"{event.transaction_id} with a duplicate")
         doubled = self._event(f"{event.transaction_id} doubled")
         await self._push([doubled])
@@ -239,12 +220,12 @@ class _Run:
         await self._push([event, *again])
 
     async def _consume(self) -> None:
-        """Pop and acknowledge, now and then not the first of what was leased; for ever."""
+        """Pop and acknowledge messages until cancelled. Sometimes the first of a lease is not acknowledged."""
         while True:
             asked = {"queue": _QUEUE, "batch": 4, "leaseSeconds": LEASE_SECONDS}
             popped = await self._ask("pop", asked)
             if isinstance(popped, dict) and popped.get("messages"):
-                await self._pause()
+                await self.pause()
                 items = [
                     {"queue": _QUEUE, "partition": popped["partition"], "transactionId": each["transactionId"]}
                     for each in popped["messages"][self.tape.choose("leave out", (0, 0, 1)) :]
@@ -255,8 +236,11 @@ class _Run:
             await asyncio.sleep(0.5)
 
     async def _acknowledge(self, items: list[dict[str, Any]]) -> Any:
-        """The statuses, if they are known. At times in one transaction with an output, which is not stored when it is
-        refused, as for an acknowledgement of what never was."""
+        """Acknowledge the items and return their statuses, or None if these are unknown.
+
+        Sometimes this is one transaction with a derived message. If it also acknowledges an id that was never
+        pushed, it must be refused and must not store the message.
+        """
         if self.tape.choose("with an output", (False, False, False, True)):
             self.outputs += 1
             output = self._event(f"output {self.outputs}")
@@ -283,7 +267,7 @@ class _Run:
                 self.reference.acked.add((partition, message["offset"]))
 
     async def _drained(self) -> None:
-        """All is acknowledged, and all was delivered that is not deleted."""
+        """Wait until every message is acknowledged, and was delivered unless retention deleted it."""
         while not self._storage.is_acknowledged("default") or any(
             (name, offset) not in self.reference.delivered
             for name, log in self.reference.stored.items()
@@ -300,44 +284,44 @@ class _Run:
 
     async def _ask(self, what: str, body: dict[str, Any]) -> Any:
         """Return the response of a random broker, or None if none arrived."""
-        return await self._asker.ask(self.tape.choose("broker to ask", self._names), what, body)
+        return await self._asker.ask(self.tape.choose("broker to ask", self.names), what, body)
 
     # --- faults -----------------------------------------------------------------------------------------------
 
     async def _inject_faults(self) -> None:
-        step_clock = partial(self._processes.step_clock, _CLOCK_STEPS)
+        step_clock = partial(self.step_clock, _CLOCK_STEPS)
         database = ("database", self._database_clock)
         faults: dict[str, Callable[[], Awaitable[None]]] = {
-            CRASH: partial(self._processes.crash, self._count_narrowed),
+            CRASH: partial(self.crash, self._count_narrowed),
             "database clock skew": partial(step_clock, database),
             "broker clock skew": step_clock,
-            MESSAGE_LOSS: self._processes.lose_messages,
+            MESSAGE_LOSS: self.lose_messages,
             "database connection loss": self._break_transactions,
             "queue options change": self._configure,
             "retention run": self._retain,
         }
-        await self._processes.inject(self.plan.faults, faults)
+        await self.inject(faults)
 
     async def _break_transactions(self) -> None:
         self._storage.in_trouble = True
-        self._note("database", "breaks connections before and after commits", Kind.DATABASE_CONNECTION_LOSS)
-        await self._pause()
+        self.note("database", "breaks connections before and after commits", Kind.DATABASE_CONNECTION_LOSS)
+        await self.pause()
         self._storage.in_trouble = False
-        self._note("database", "works", Kind.HEALS)
+        self.note("database", "works", Kind.HEALS)
 
     async def _configure(self) -> None:
         options = self.tape.choose("options", _OPTIONS)
         chosen = {"dedupWindowSeconds": options.dedup_window_seconds, "retentionSeconds": options.retention_seconds}
-        self._note("operator", f"configures {chosen}", Kind.CONFIGURES)
+        self.note("operator", f"configures {chosen}", Kind.CONFIGURES)
         await self._ask("configure", {"queue": _QUEUE, "options": chosen})
 
     async def _retain(self) -> None:
-        self._note("operator", "runs retention", Kind.CONFIGURES)
+        self.note("operator", "runs retention", Kind.CONFIGURES)
         await self._ask("retain", {})
 
     # --- brokers ----------------------------------------------------------------------------------------------
 
-    def _make_process(self, name: str, environment: Environment) -> _BrokerProcess:
+    def make_process(self, name: str, environment: Environment) -> _BrokerProcess:
         cache = self.plan.cache_bytes
         log = self.plan.log(
             self._storage,
@@ -354,21 +338,3 @@ class _Run:
     def _count_narrowed(self, process: _BrokerProcess) -> None:
         cache = process.log.stats().cache
         self.narrowed += 0 if cache is None else cache.narrowed
-
-    def _report(self, seed: int) -> PartitionLogReport:
-        for name in self._names:
-            self._count_narrowed(self._world.life(name).server)
-        reference = self.reference
-        return PartitionLogReport(
-            *run_fields(seed, self._world),
-            self.plan.brokers,
-            self.plan.cache_bytes,
-            dict(sorted(self._processes.seen.items())),
-            stored=sum(len(log) for log in reference.stored.values()),
-            duplicates=sum(receipt.status is PushStatus.DUPLICATE for _, receipt in reference.receipts),
-            refused=len(reference.refused),
-            deleted=sum(reference.deleted.values()),
-            narrowed=self.narrowed,
-            fused=reference.fused,
-            passed_on=self.passed_on,
-        )

@@ -16,6 +16,7 @@ from typing import Any
 
 import clickhouse_sim
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.harness.report import Course
 from clickhouse_sim.simulation.model.errors import NotARun
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict
@@ -72,7 +73,7 @@ def write_run(
         "trace_hash": recording.trace_hash(),
         "draws": len(tape),
         "version": clickhouse_sim.__version__,
-        "report": None if verdict.report is None else asdict(verdict.report, dict_factory=_without_hash),
+        "report": None if verdict.report is None else _report_record(verdict.report),
     }
     (folder / VERDICT).write_text(json.dumps(record, indent=2) + "\n", "utf-8")
     replay = replay_command(folder) if drawn else ""
@@ -81,9 +82,12 @@ def write_run(
     _point_latest_at(folder)
 
 
-def _without_hash(fields: list[tuple[str, object]]) -> dict[str, object]:
-    """That of a report is of the moment when it was made, before the servers stopped."""
-    return {name: value for name, value in fields if name != "trace_hash"}
+def _report_record(report: Course) -> dict[str, Any]:
+    """Return the fields of a report, with its metrics among them."""
+    record = asdict(report)
+    record.pop("trace_hash", None)  # it was taken before the servers stopped, so it differs from that of the run
+    metrics: dict[str, Any] = record.pop("metrics", {})
+    return record | metrics
 
 
 def replay_command(folder: Path) -> str:

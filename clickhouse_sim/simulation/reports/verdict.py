@@ -11,7 +11,8 @@ from clickhouse_sim.simulation.harness.report import Course
 from clickhouse_sim.simulation.model.errors import DidNotConverge, ScenarioError, WrongRows
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as NO_UNHANDLED_EXCEPTION
-from clickhouse_sim.simulation.runners.registry import AnyPlan, AnyReport, play
+from clickhouse_sim.simulation.runners.registry import AnyPlan
+from clickhouse_sim.simulation.runners.runner import simulate
 from clickhouse_sim.simulation.world.loop import SimulationError
 from clickhouse_sim.simulation.world.tape import Tape
 
@@ -39,13 +40,13 @@ class Ending(StrEnum):
 class Verdict:
     """The result of a run. `property` and `message` describe the violation, and are empty without one.
 
-    `report` is set if the run ended. For a run that failed while it was recorded, it covers the time until then.
+    `report` is a `Report` if all invariants held. If a recorded run failed, it covers the time until then.
     """
 
     ending: Ending
     property: str = ""
     message: str = ""
-    report: AnyReport | Course | None = None
+    report: Course | None = None
 
     def failure_text(self) -> str:
         """Return the invariant's name and the evidence; "" if all invariants held."""
@@ -57,14 +58,14 @@ class Verdict:
 
 
 def judge(seed: int, plan: AnyPlan, *, tape: Tape | None = None, recording: Recording | None = None) -> Verdict:
-    """Run the history of a seed, or of the tape, and say how it ended. Raises nothing that the history raises."""
-    return judged(lambda: play(seed, plan, tape=tape, recording=recording), recording)
+    """Run a seed, or replay the tape, and return the verdict. An exception of the run becomes a verdict too."""
+    return judged(lambda: simulate(seed, plan, tape=tape, recording=recording), recording)
 
 
-def judged(history: Callable[[], AnyReport | None], recording: Recording | None) -> Verdict:
-    """Play, and say how it ended."""
+def judged(run: Callable[[], Course | None], recording: Recording | None) -> Verdict:
+    """Call `run` and return the verdict. Raises ScenarioError, which is a mistake in the user's input."""
     try:
-        verdict = Verdict(Ending.HELD, report=history())
+        verdict = Verdict(Ending.HELD, report=run())
     except ScenarioError:
         raise
     except WrongRows as problem:
@@ -89,7 +90,7 @@ def _verdict_on(problem: Exception) -> Verdict:
 
 
 def _innermost(problem: Exception) -> Exception:
-    """The first exception of a group, for a history has one that counts."""
+    """Return the first exception of a group, because only the first failure of a run counts."""
     while isinstance(problem, ExceptionGroup):
         problem = problem.exceptions[0]
     return problem

@@ -1,1 +1,1 @@
-"""Running one seed of a plan."""
+"""Runs one seed of a plan: `runner.py` executes the workload that `registry.py` lists for it."""

@@ -1,4 +1,4 @@
-"""Runs one simulation of the DDL queue on two shards.
+"""The workload of the DDL queue on two shards.
 
 A task either creates a database on each host, or truncates a replicated table once per shard. The workers run
 commands instead of SQL, and each execution is checked against the coordinator's znodes as it starts.
@@ -7,21 +7,19 @@ commands instead of SQL, and each execution is checked against the coordinator's
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
 from clickhouse_sim.simulation.faults.injection import Faults
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.harness.report import RunReport, run_fields
-from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, pause, prepared, within
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
+from clickhouse_sim.simulation.harness.waiting import CONVERGENCE_SECONDS, pause, within
+from clickhouse_sim.simulation.harness.workload import Client, Result
 from clickhouse_sim.simulation.model.names import Names
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
-from clickhouse_sim.simulation.properties.clean_shutdown import check_stops
-from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
+from clickhouse_sim.simulation.runners.cluster_workload import ShardedWorkload
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import Life
 from coordinator.core.processor import Transaction
@@ -31,6 +29,7 @@ from replica.api.errors import ClickHouseError
 from replica.cluster.ddl_queue.entry import QUEUE, DdlEntry, ExecutionStatus, TaskZnodes
 from replica.cluster.ddl_queue.once_per_shard import MOST_TRIES
 from replica.cluster.ddl_queue.statements import Prepared
+from replica.protocol.plurals import counted
 from replica.protocol.topology import Topology
 from replica.server.service.server import Server
 
@@ -59,14 +58,6 @@ class DdlPlan:
     longest_down_seconds: int = 15
 
 
-@dataclass(frozen=True, slots=True)
-class DdlReport(RunReport):
-    faults: dict[str, int]
-    rates: dict[str, int]
-    acknowledged: list[str]
-    sometimes: dict[str, int]
-
-
 @dataclass(slots=True)
 class _Execution:
     host: str
@@ -75,55 +66,43 @@ class _Execution:
     has_succeeded: bool = False
 
 
-def simulate_ddl(
-    seed: int, plan: DdlPlan, *, tape: Tape | None = None, recording: Recording | None = None
-) -> DdlReport:
-    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    return run_checked(*prepared(_Run, seed, plan, tape, recording))
-
-
-class _Run:
+class DdlWorkload(ShardedWorkload[DdlPlan]):
     def __init__(self, tape: Tape, plan: DdlPlan, recording: Recording | None) -> None:
-        self._tape = tape
-        self._plan = plan
-        self._recording = recording
+        super().__init__(tape, plan, recording)
         self._znodes: dict[str, bytes] = {}  # all that were ever created in the queue
         self._entries: dict[str, DdlEntry] = {}
         self._sessions: dict[str, int] = {}  # the last owner of each `active` znode
         self._down: set[tuple[str, str]] = set()  # tasks, each with a host that was down when it was queued
         self._executions: dict[str, list[_Execution]] = {}
         self._acknowledged: list[str] = []
-        self._seen: Counter[str] = Counter()
-        self._broken: list[PropertyBroken] = []  # the worker would take an exception for the statement's
+        # Violations are raised later, because a worker would record an exception as the statement's error.
+        self._broken: list[PropertyBroken] = []
 
-    async def run(self, seed: int) -> DdlReport:
-        plan = self._plan
-        self._cluster = cluster = ShardedCluster(
-            self._tape, _TOPOLOGY, recording=self._recording, follow=self._follow
-        )
-        cluster.world.on_start = self._start_worker
-        for name in cluster.replicas:
+    async def setup(self) -> None:
+        self.cluster = ShardedCluster(self.tape, _TOPOLOGY, recording=self.recording, follow=self._follow)
+        self.world.on_start = self._start_worker
+        for name in self.cluster.replicas:
             self._start_worker(name)
-        await cluster.execute_everywhere(DEFINITION)
-        faults = Faults.of_shards(cluster, self._tape, plan.longest_down_seconds)
-        if self._recording is not None:
-            self._recording.course = lambda: faults.course({})
-        await cluster.run_under(faults, plan.faults, plan.pause_seconds, map(self._submit, range(plan.clients)))
-        await cluster.converge()
+        await self.cluster.execute_everywhere(DEFINITION)
+        self.faults = Faults(self.scene(), self.plan.longest_down_seconds)
+
+    def clients(self) -> list[Client]:
+        return [self._submit(number) for number in range(self.plan.clients)]
+
+    async def check(self) -> Result:
+        await self.cluster.converge()
         await within(CONVERGENCE_SECONDS, self._all_finished(), "after healing, a host has not finished a DDL task")
         await self._check_results()
-        seen, reached = dict(sorted(faults.seen.items())), dict(sorted(self._seen.items()))
-        report = DdlReport(*run_fields(seed, cluster.world), seen, faults.enabled, self._acknowledged, reached)
-        await check_stops(cluster.world)
-        return report
+        summary = f"{counted(len(self._acknowledged), 'DDL task')} acknowledged"
+        return Result(summary, {"acknowledged": self._acknowledged})
 
     async def _submit(self, number: int) -> None:
-        client, servers = self._cluster.client(f"c{number}"), _TOPOLOGY.servers
-        for position in range(self._plan.statements):
-            await pause(self._tape, self._plan.pause_seconds, "pause before a DDL statement")
-            query = self._tape.choose("statement", (f"d{number}_{position}", _TRUNCATE))
-            hosts = self._tape.choose("cluster", (servers, servers, _TOPOLOGY.shards[0].replicas))
-            initiator = self._tape.choose("replica", servers)
+        client, servers = self.cluster.client(f"c{number}"), _TOPOLOGY.servers
+        for position in range(self.plan.statements):
+            await pause(self.tape, self.plan.pause_seconds, "pause before a DDL statement")
+            query = self.tape.choose("statement", (f"d{number}_{position}", _TRUNCATE))
+            hosts = self.tape.choose("cluster", (servers, servers, _TOPOLOGY.shards[0].replicas))
+            initiator = self.tape.choose("replica", servers)
             with suppress(ClickHouseError):
                 (queued,) = await client.execute(initiator, EnqueueDdl(query, hosts))
                 self._acknowledged.append(queued["task"])
@@ -132,16 +111,17 @@ class _Run:
                         self._fail(IN_ORDER, f"{initiator} reports that {row['host']} has finished {queued['task']}")
 
     def _start_worker(self, name: str) -> None:
-        self._cluster.server(name).ddl_queue.start(_Commands(self, name))
+        self.cluster.server(name).ddl_queue.start(_Commands(self, name))
 
     async def execute(self, host: str, task: str, query: str) -> None:
-        life = self._cluster.world.life(host)
+        """Execute a task for the worker of `host`, after checking that the worker may start it."""
+        life = self.world.life(host)
         execution = _Execution(host, life, self._sessions[TaskZnodes(task).active_on(f"{host}:9000")])
         self._check_start(task, execution)
         self._executions.setdefault(task, []).append(execution)
         await life.server.execute(DropPartition("default", "t") if query == _TRUNCATE else CreateDatabase(query))
         execution.has_succeeded = True
-        await pause(self._tape, 1, "duration of a DDL statement")
+        await pause(self.tape, 1, "duration of a DDL statement")
 
     # --- invariants ----------------------------------------------------------------------------------------------
 
@@ -153,15 +133,13 @@ class _Run:
             match change.path.removeprefix(f"{QUEUE}/").split("/"):
                 case [task]:
                     self._entries[task] = DdlEntry.from_bytes(change.data or b"")
-                    self._down |= {
-                        (task, name) for name in _TOPOLOGY.servers if name not in self._cluster.world.running
-                    }
+                    self._down |= {(task, name) for name in _TOPOLOGY.servers if name not in self.world.running}
                 case [_, "active", _]:
                     self._sessions[change.path] = change.owner
                 case [task, "finished", host]:
                     own = [each for each in self._executions.get(task, ()) if each.host == host.partition(":")[0]]
                     if own and own[-1].session != self._sessions[TaskZnodes(task).active_on(host)]:
-                        self._seen[LATE_STATUS] += 1
+                        self.sometimes[LATE_STATUS] += 1
 
     def _check_start(self, task: str, now: _Execution) -> None:
         host, entry, earlier = now.host, self._entries[task], self._executions.get(task, [])
@@ -175,17 +153,20 @@ class _Run:
         if is_known or self._status(task, host) is not None:
             self._fail(NOT_REPEATED, f"{host} executes {task} again")
         if any(execution.life is not now.life for execution in own):
-            self._seen.update([REPEATED])
+            self.sometimes[REPEATED] += 1
         if (task, host) in self._down:
-            self._seen.update([CAUGHT_UP])
+            self.sometimes[CAUGHT_UP] += 1
         if entry.query == _TRUNCATE:
             self._check_shard(task, now)
 
     def _check_shard(self, task: str, now: _Execution) -> None:
-        """The lock and `executed` protect a statement only while the sessions of the executing hosts last."""
-        tries, sessions = self._in_shard(task, now.host), self._cluster.world.service.session_ids()
+        """Check that a shard does not repeat a replicated task, or try it too often.
+
+        The lock and `executed` protect a statement only while the sessions of the executing hosts last.
+        """
+        tries, sessions = self._in_shard(task, now.host), self.world.service.session_ids()
         if tries:
-            self._seen.update([TRIED_AGAIN])
+            self.sometimes[TRIED_AGAIN] += 1
         is_recorded = any(
             path.startswith(TaskZnodes(task).shards) and self._is_flag(path, now.host) for path in self._znodes
         )
@@ -215,7 +196,7 @@ class _Run:
                     raise PropertyBroken(IN_ORDER, f"{host} has finished {task} without executing it")
                 elif self._status(task, host) == ExecutionStatus():
                     try:
-                        await self._cluster.server(host).execute(ShowCreateTable(entry.query, ""))
+                        await self.cluster.server(host).execute(ShowCreateTable(entry.query, ""))
                     except ClickHouseError as error:
                         raise PropertyBroken(IN_ORDER, f"{task} succeeded on {host}, but: {error.message}") from None
 
@@ -236,14 +217,14 @@ class _Run:
 
 @dataclass(frozen=True, slots=True)
 class _Commands:
-    """See `Statements`."""
+    """Implements the worker's port `Statements` with the workload's commands, so that no SQL is parsed."""
 
-    run: _Run
+    workload: DdlWorkload
     host: str
 
     async def prepare(self, task: str, entry: DdlEntry) -> Prepared:
         table = ("default", "t") if entry.query == _TRUNCATE else None
-        return Prepared("default", partial(self.run.execute, self.host, task, entry.query), table)
+        return Prepared("default", partial(self.workload.execute, self.host, task, entry.query), table)
 
     def shown(self, entry: DdlEntry) -> tuple[str, DdlEntry]:
         return "default", entry

@@ -1,4 +1,4 @@
-"""Runs one simulation of a non-replicated table on a single server.
+"""The workload of a non-replicated table on a single server.
 
 There is no second copy, so invariants are checked against the server's disk and its responses.
 """
@@ -7,36 +7,35 @@ from __future__ import annotations
 
 import asyncio
 import json
-from dataclasses import dataclass
+from collections.abc import Mapping
 
 from clickhouse_sim.simulation.faults.at_disk_operations import AtDiskOperations
 from clickhouse_sim.simulation.faults.injection import Faults
-from clickhouse_sim.simulation.faults.kinds import Scene
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.configurations import LOCAL_WINDOWS, POOLS
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.harness.report import RunReport, run_fields
-from clickhouse_sim.simulation.harness.run import heal, pause, prepared, wait_for_clients
+from clickhouse_sim.simulation.harness.waiting import pause
+from clickhouse_sim.simulation.harness.workload import Client, Result
 from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.model.plans import PlainPlan
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.block_ids import ids_of_blocks
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.clean_shutdown import check_stops
-from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
+from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run
 from clickhouse_sim.simulation.properties.plain.every_step import TableInvariants
 from clickhouse_sim.simulation.properties.plain.nothing_left_on_disk import NAME as NOTHING_LEFT
 from clickhouse_sim.simulation.properties.plain.nothing_left_on_disk import left_over
 from clickhouse_sim.simulation.properties.plain.parts_are_disjoint import check_shown
 from clickhouse_sim.simulation.properties.plain.parts_model import Keys
+from clickhouse_sim.simulation.runners.cluster_workload import ClusterWorkload
 from clickhouse_sim.simulation.workloads.inserts import insert_blocks
 from clickhouse_sim.simulation.workloads.plain_table import WINDOW, change_partitions, change_window, plain_table
 from clickhouse_sim.simulation.world.events import Kind
-from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.api.errors import ClickHouseError
 from replica.definition.metadata.table_structure import TableStructure
+from replica.protocol.plurals import counted
 from replica.server.engines.merge_tree import PlainTable
 from replica.server.service.server import DEFAULT_DATABASE
 from replica.storage.parts.file_names import table_folder
@@ -46,7 +45,6 @@ FOLDER = table_folder(DEFAULT_DATABASE, "t")
 LONGEST_CONVERGENCE_SECONDS = 300
 
 _DEFINITION_FILE = "metadata/default/t.json"
-_LONGEST_WORK_SECONDS = 3600
 _SETTINGS = {
     "old_parts_lifetime": "5",
     "cleanup_delay_period": "2",
@@ -56,82 +54,68 @@ _SETTINGS = {
 _MERGE_SELECTOR_BASES = ("5", "2")
 
 
-@dataclass(frozen=True, slots=True)
-class PlainReport(RunReport):
-    """As `Report`. `window` is the initial deduplication window; `statements` counts completed partition commands."""
-
-    callbacks: int
-    faults: dict[str, int]
-    rates: dict[str, int]
-    window: int
-    acknowledged: dict[int, str]
-    statements: int
-    sometimes: dict[str, int]
-
-
-def simulate_plain(
-    seed: int, plan: PlainPlan | None = None, *, tape: Tape | None = None, recording: Recording | None = None
-) -> PlainReport:
-    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    return run_checked(*prepared(_Run, seed, plan or PlainPlan(), tape, recording))
-
-
-class _Run:
+class PlainWorkload(ClusterWorkload[PlainPlan]):
     def __init__(self, tape: Tape, plan: PlainPlan, recording: Recording | None) -> None:
-        self._tape = tape
-        self._plan = plan
-        self._recording = recording
+        super().__init__(tape, plan, recording)
         self._inserts = InsertHistory()
         self._window = tape.choose("window of the local log", LOCAL_WINDOWS)
         base = tape.choose("merge_selector_base", _MERGE_SELECTOR_BASES)
         self._definition = plain_table({WINDOW: str(self._window), "merge_selector_base": base, **_SETTINGS})
         self._structure = TableStructure.from_definition(self._definition)
         self._keys_of_ids: dict[str, Keys] = {}
+        self._moments: AtDiskOperations | None = None  # none until the table exists
 
-    async def run(self, seed: int) -> PlainReport:
-        loop = asyncio.get_running_loop()
-        assert isinstance(loop, SimulatedLoop)
-        self._moments: AtDiskOperations | None = None
-        self._cluster = SimulatedCluster(
-            self._tape,
+    async def setup(self) -> None:
+        self.cluster = SimulatedCluster(
+            self.tape,
             [SERVER],
             "t",
             TABLE,
-            recording=self._recording,
+            recording=self.recording,
             moved=self._moved,
             appended=self._appended,
             answered=self._answered,
-            settings=self._tape.choose("sizes of the pools", POOLS),
+            settings=self.tape.choose("sizes of the pools", POOLS),
         )
-        self._world = self._cluster.world
-        self._world.images[SERVER].appends = self._tape.choose("the disk appends", (True, True, True, False))
+        self.world.images[SERVER].appends = self.tape.choose("the disk appends", (True, True, True, False))
         self._followed = TableInvariants(
-            self._world.images[SERVER], FOLDER, self._world.now, self._keys_of_id, self._window_now
+            self.world.images[SERVER], FOLDER, self.world.now, self._keys_of_id, self._window_now
         )
         self._followed.on_broken = lambda: fail_run(self._followed.broken)
-        self._world.trace.listeners.append(self._see)
-        await self._cluster.client("operator").execute(SERVER, self._definition)
-        scene = Scene(self._world, self._tape, [SERVER], self._cluster.start, self._cluster.client_behavior)
-        self._moments = AtDiskOperations(scene, SERVER, FOLDER)
-        faults = Faults(scene, self._plan.longest_down_seconds, self._plan.always)
-        if self._recording is not None:
-            self._recording.course = lambda: faults.course(self._followed.sometimes)
-        await self._play(faults)
+        self.world.trace.listeners.append(self._see)
+        await self.cluster.client("operator").execute(SERVER, self._definition)
+        self._moments = AtDiskOperations(self.scene(), SERVER, FOLDER)
+        self.triggered.append(self._moments)
+        self.faults = Faults(self.scene(), self.plan.longest_down_seconds, self.plan.always)
+
+    def clients(self) -> list[Client]:
+        self._injection = self.in_background(self.faults.inject(self.plan.faults, self.plan.pause_seconds))
+        inserts = map(self._insert, range(self.plan.clients))
+        return [*inserts, self._change_partitions(), self._change_window(), self._restart_now_and_again()]
+
+    async def inject_faults(self, clients: list[asyncio.Task[None]]) -> None:
+        self.in_background(self._watch())
+        await self._injection
+
+    async def check(self) -> Result:
         await self._last_restart()
-        await self._clean_up()
-        await self._check()
-        report = PlainReport(
-            *run_fields(seed, self._world),
-            loop.callbacks,
-            dict(sorted((faults.seen | self._moments.seen).items())),
-            faults.enabled,
-            self._window,
-            {number: str(status) for number, status in sorted(self._inserts.acknowledged.items())},
-            sum(each.done for each in self._followed.statements.all),
-            self._followed.sometimes,
-        )
-        await check_stops(self._world)
-        return report
+        await self._check_cleanup()
+        await self._check_rows()
+        assert self._moments is not None
+        self.faults.seen |= self._moments.seen
+        acknowledged = {number: str(status) for number, status in sorted(self._inserts.acknowledged.items())}
+        metrics = {
+            "window": self._window,
+            "acknowledged": acknowledged,
+            "statements": sum(each.done for each in self._followed.statements.all),  # completed partition commands
+        }
+        return Result(f"{counted(len(acknowledged), 'block')} acknowledged", metrics)
+
+    def configuration(self) -> str:
+        return f"deduplication window of {self._window}, {super().configuration()}"
+
+    def reached(self) -> Mapping[str, int]:
+        return self._followed.sometimes
 
     # --- observers -------------------------------------------------------------------------------------------
 
@@ -160,97 +144,82 @@ class _Run:
 
     def _window_now(self) -> int:
         """Return the window of the running table, or else the one that it will load from its definition."""
-        if SERVER in self._world.running:
+        if SERVER in self.world.running:
             try:
                 return self._table().state.known_blocks.window
             except ClickHouseError:
                 pass  # it is being loaded
-        image = self._world.images[SERVER]
+        image = self.world.images[SERVER]
         if not image.exists(_DEFINITION_FILE):
             return self._window
         return int(json.loads(image.read(_DEFINITION_FILE))["settings"][WINDOW])
 
     def _table(self) -> PlainTable:
-        table = self._cluster.server(SERVER).table(DEFAULT_DATABASE, "t")
+        table = self.cluster.server(SERVER).table(DEFAULT_DATABASE, "t")
         assert isinstance(table, PlainTable)
         return table
 
-    # --- phases of the run -----------------------------------------------------------------------------------
-
-    async def _play(self, faults: Faults) -> None:
-        """Run the workloads while injecting faults, then heal and wait for the workloads to finish."""
-        plan = self._plan
-        async with asyncio.TaskGroup() as group:
-            faulty = group.create_task(faults.inject(plan.faults, plan.pause_seconds))
-            working = [group.create_task(self._insert(client)) for client in range(plan.clients)]
-            working.append(group.create_task(self._change_partitions()))
-            working.append(group.create_task(self._change_window()))
-            working.append(group.create_task(self._restart_now_and_again()))
-            watching = group.create_task(self._watch())
-            await faulty
-            heal(faults, self._moments)
-            await wait_for_clients(working, _LONGEST_WORK_SECONDS)
-            watching.cancel()
+    # --- clients ---------------------------------------------------------------------------------------------
 
     async def _insert(self, number: int) -> None:
-        plan = self._plan
+        plan = self.plan
         first = number * plan.blocks_per_client
         blocks = range(first, first + plan.blocks_per_client)
-        client = self._cluster.client(f"c{number}")
-        nothing = (InsertOptions(),)
-        await insert_blocks(client, self._tape, [SERVER], blocks, plan.pause_seconds, self._inserts, quorums=nothing)
+        client = self.cluster.client(f"c{number}")
+        no_quorum = (InsertOptions(),)
+        await insert_blocks(client, self.tape, [SERVER], blocks, plan.pause_seconds, self._inserts, quorums=no_quorum)
 
     async def _change_partitions(self) -> None:
-        plan, followed = self._plan, self._followed
+        plan, followed = self.plan, self._followed
 
         await change_partitions(
-            self._cluster.client("partitions"),
-            self._tape,
+            self.cluster.client("partitions"),
+            self.tape,
             SERVER,
             plan.statements,
             plan.pause_seconds,
             followed.statements,
             lambda: [str(name) for name in followed.parts.active()],
             lambda statement, done: followed.statement_ended(statement, done=done),
-            self._world.now,
+            self.world.now,
         )
 
     async def _change_window(self) -> None:
-        plan = self._plan
-        client = self._cluster.client("operator")
-        await change_window(client, self._tape, SERVER, plan.window_changes, plan.pause_seconds, LOCAL_WINDOWS)
+        plan = self.plan
+        client = self.cluster.client("operator")
+        await change_window(client, self.tape, SERVER, plan.window_changes, plan.pause_seconds, LOCAL_WINDOWS)
 
     async def _restart_now_and_again(self) -> None:
-        for _ in range(self._plan.restarts):
-            await pause(self._tape, 6 * self._plan.pause_seconds, "pause before a restart")
-            if SERVER in self._world.running:
-                await self._world.stop(SERVER)
-            if SERVER not in self._world.running:
-                self._cluster.start(SERVER)
+        for _ in range(self.plan.restarts):
+            await pause(self.tape, 6 * self.plan.pause_seconds, "pause before a restart")
+            if SERVER in self.world.running:
+                await self.world.stop(SERVER)
+            if SERVER not in self.world.running:
+                self.cluster.start(SERVER)
 
     async def _watch(self) -> None:
-        """Check the active parts repeatedly, while faults are injected."""
+        """Check the active parts once a second, until cancelled."""
         while True:
             await asyncio.sleep(1)
-            if SERVER in self._world.running and self._cluster.server(SERVER).started.is_set():
+            if SERVER in self.world.running and self.cluster.server(SERVER).started.is_set():
                 check_shown([part.name for part in self._table().state.store.active_parts()])
 
-    # --- the end ---------------------------------------------------------------------------------------------
+    # --- checks ----------------------------------------------------------------------------------------------
 
     async def _last_restart(self) -> None:
         """Restart once more, so that the checks see only what is on disk."""
-        if SERVER in self._world.running:
-            match self._tape.choose("last stop", ("in good order", "killed", "loses power")):
+        if SERVER in self.world.running:
+            match self.tape.choose("last stop", ("in good order", "killed", "loses power")):
                 case "in good order":
-                    await self._world.stop(SERVER)
+                    await self.world.stop(SERVER)
                 case how:
-                    self._world.crash(SERVER, lose_unsynced=how == "loses power")
-            self._cluster.start(SERVER)
-        await self._cluster.server(SERVER).started.wait()
+                    self.world.crash(SERVER, lose_unsynced=how == "loses power")
+            self.cluster.start(SERVER)
+        await self.cluster.server(SERVER).started.wait()
 
-    async def _clean_up(self) -> None:
+    async def _check_cleanup(self) -> None:
         """Check that leftovers are removed within the time limit and do not return."""
-        image, reference = self._world.images[SERVER], self._followed.parts
+        image, reference = self.world.images[SERVER], self._followed.parts
         for _ in range(LONGEST_CONVERGENCE_SECONDS):
             await asyncio.sleep(1)
             if not (left := left_over(image, FOLDER, reference, self._followed.stranded)):
@@ -259,10 +228,10 @@ class _Run:
             NOTHING_LEFT, f"files were not cleaned up within {LONGEST_CONVERGENCE_SECONDS} s: {left[:5]}"
         )
 
-    async def _check(self) -> None:
+    async def _check_rows(self) -> None:
         state = self._table().state
         check_shown([part.name for part in state.store.active_parts()])
-        shown = (await self._cluster.server(SERVER).scan(DEFAULT_DATABASE, "t", ["k"]))["k"].to_pylist()
+        shown = (await self.cluster.server(SERVER).scan(DEFAULT_DATABASE, "t", ["k"]))["k"].to_pylist()
         groups = [
             each.keys
             for each in ids_of_blocks(self._structure, self._inserts)

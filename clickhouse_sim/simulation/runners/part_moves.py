@@ -1,4 +1,4 @@
-"""Runs one simulation of two shards that move parts to each other, during inserts, merges and KILLs of moves."""
+"""The workload of two shards that move parts to each other, during inserts, merges and KILLs of moves."""
 
 from __future__ import annotations
 
@@ -11,14 +11,13 @@ from dataclasses import dataclass, replace
 from clickhouse_sim.simulation.faults.injection import Faults
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.harness.report import RunReport, run_fields
-from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, pause, prepared, within
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
+from clickhouse_sim.simulation.harness.waiting import CONVERGENCE_SECONDS, pause, within
+from clickhouse_sim.simulation.harness.workload import Client, Result
 from clickhouse_sim.simulation.model.client_history import block_of, keys_of
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, keys_in
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
-from clickhouse_sim.simulation.properties.clean_shutdown import check_stops
-from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
+from clickhouse_sim.simulation.runners.cluster_workload import ShardedWorkload
 from clickhouse_sim.simulation.world.fault_state import ClientBehavior
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError, Session
@@ -26,6 +25,7 @@ from replica.api.commands import InsertOptions, InsertStatus, KillPartMove, Move
 from replica.api.errors import ClickHouseError
 from replica.protocol.part_move import MoveState, PartMove, parse_pins
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import counted
 from replica.protocol.topology import Topology
 from replica.protocol.znodes import TableZnodes
 
@@ -58,112 +58,90 @@ class PartMovePlan:
     longest_down_seconds: int = 15
 
 
-@dataclass(frozen=True, slots=True)
-class PartMoveReport(RunReport):
-    """`acknowledged` has the replica that stored each block."""
-
-    faults: dict[str, int]
-    rates: dict[str, int]
-    acknowledged: dict[int, str]
-    sometimes: dict[str, int]
-
-
-def simulate_part_moves(
-    seed: int, plan: PartMovePlan, *, tape: Tape | None = None, recording: Recording | None = None
-) -> PartMoveReport:
-    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    return run_checked(*prepared(_Run, seed, plan, tape, recording))
-
-
-class _Run:
+class PartMoveWorkload(ShardedWorkload[PartMovePlan]):
     def __init__(self, tape: Tape, plan: PartMovePlan, recording: Recording | None) -> None:
-        self._tape = tape
-        self._plan = plan
-        self._recording = recording
-        self._acknowledged: dict[int, str] = {}
+        super().__init__(tape, plan, recording)
+        self._acknowledged: dict[int, str] = {}  # the replica that stored each block
         self._required_keys: set[int] = set()
         self._kills: dict[str, set[str]] = {}  # the answers by task UUID; "" for a KILL without one
-        self._sometimes: Counter[str] = Counter()
 
-    async def run(self, seed: int) -> PartMoveReport:
-        plan = self._plan
-        self._cluster = cluster = ShardedCluster(self._tape, _TOPOLOGY, recording=self._recording)
+    async def setup(self) -> None:
+        self.cluster = ShardedCluster(self.tape, _TOPOLOGY, recording=self.recording)
         settings = {
             "assign_part_uuids": "1",
             "part_moves_between_shards_enable": "1",
-            "part_moves_between_shards_delay_seconds": self._tape.choose("delay of a move", ("0", "4", "12")),
+            "part_moves_between_shards_delay_seconds": self.tape.choose("delay of a move", ("0", "4", "12")),
         }
-        await cluster.execute_everywhere(replace(DEFINITION, settings=settings))
-        faults = Faults.of_shards(cluster, self._tape, plan.longest_down_seconds)
-        if self._recording is not None:
-            self._recording.course = lambda: faults.course(dict(self._sometimes))
-        clients = [self._insert(), self._move(), self._merge(), self._kill()]
-        await cluster.run_under(faults, plan.faults, plan.pause_seconds, clients)
+        await self.cluster.execute_everywhere(replace(DEFINITION, settings=settings))
+        self.faults = Faults(self.scene(), self.plan.longest_down_seconds)
+
+    def clients(self) -> list[Client]:
+        return [self._insert(), self._move(), self._merge(), self._kill()]
+
+    async def check(self) -> Result:
         await asyncio.sleep(_DEADLINE_SECONDS)  # for statements that are still on their way
-        await cluster.converge()
+        await self.cluster.converge()
         failure = "after healing, moves are unfinished:"
         await within(CONVERGENCE_SECONDS, self._wait_for_moves(), failure, self._unfinished)
-        await cluster.converge()
+        await self.cluster.converge()
         await self._check_rows()
         await self._check_moves()
-        seen, sometimes = dict(sorted(faults.seen.items())), dict(self._sometimes)
-        report = PartMoveReport(*run_fields(seed, cluster.world), seen, faults.enabled, self._acknowledged, sometimes)
-        await check_stops(cluster.world)
-        return report
+        summary = f"{counted(len(self._acknowledged), 'block')} acknowledged"
+        return Result(summary, {"acknowledged": self._acknowledged})
 
     # --- clients ---------------------------------------------------------------------------------------------
 
     def _rounds(self) -> Iterator[str]:
-        for _ in range(self._plan.rounds):
-            yield self._tape.choose("replica", _TOPOLOGY.servers)
+        for _ in range(self.plan.rounds):
+            yield self.tape.choose("replica", _TOPOLOGY.servers)
 
     async def _insert(self) -> None:
-        """Each block is sent once: a move removes its deduplication id, so a retry could store it again."""
-        network = self._cluster.world.network
-        client = SimulatedClient("c0", network, _DEADLINE_SECONDS, ClientBehavior(), self._recording)
+        """Send each block once, because a move removes its deduplication id, so a retry could store it again."""
+        network = self.world.network
+        client = SimulatedClient("c0", network, _DEADLINE_SECONDS, ClientBehavior(), self.recording)
         for number, replica in enumerate(self._rounds()):
             with suppress(ClickHouseError):
                 outcome = await client.insert(replica, DEFINITION.table, InsertOptions(), block_of(number))
                 if outcome.status is InsertStatus.STORED:
                     self._acknowledged[number] = replica
                     self._required_keys.update(keys_of(number))
-            await pause(self._tape, self._plan.pause_seconds // 2, "pause before an insert")
+            await pause(self.tape, self.plan.pause_seconds // 2, "pause before an insert")
 
     async def _move(self) -> None:
-        client = self._cluster.client("mover")
+        client = self.cluster.client("mover")
         for replica in self._rounds():
-            await pause(self._tape, self._plan.pause_seconds)
+            await pause(self.tape, self.plan.pause_seconds)
             if parts := self._active_parts(replica):
-                part = self._tape.choose("part to move", parts)
-                self._required_keys.update(keys_in(self._cluster.world.images[replica], part))
+                part = self.tape.choose("part to move", parts)
+                self._required_keys.update(keys_in(self.world.images[replica], part))
                 (destination,) = (each for each in _SHARDS if each != _TABLES[replica])
                 await client.try_execute(replica, MovePartToShard(*_NAME, str(part), destination.root))
 
     def _active_parts(self, replica: str) -> list[PartName]:
-        """Those that the replica's queue knows, which leaves out a part that was never committed."""
+        """Return the active parts that the replica's queue knows, and so none that was never committed."""
         with suppress(ClickHouseError):
-            if replica in self._cluster.world.running:
-                state = self._cluster.server(replica).replicated_table(*_NAME).state
+            if replica in self.world.running:
+                state = self.cluster.server(replica).replicated_table(*_NAME).state
                 known = state.queue.virtual_parts
                 return [part.name for part in state.store.active_parts() if known.containing(part.name) == part.name]
         return []
 
     async def _merge(self) -> None:
-        client = self._cluster.client("merger")
+        client = self.cluster.client("merger")
         for replica in self._rounds():
-            await pause(self._tape, self._plan.pause_seconds)
+            await pause(self.tape, self.plan.pause_seconds)
             with suppress(ClickHouseError):
                 rows = await client.execute(replica, OptimizeTable(*_NAME, final=True, alter_sync=0))
                 if any("pinned" in str(row) for row in rows):
-                    self._sometimes[MERGE_REFUSED] += 1
+                    self.sometimes[MERGE_REFUSED] += 1
 
     async def _kill(self) -> None:
-        client = self._cluster.client("killer")
+        client = self.cluster.client("killer")
         for replica in self._rounds():
-            await pause(self._tape, 2 * self._plan.pause_seconds)
+            await pause(self.tape, 2 * self.plan.pause_seconds)
             running = [move for move in await self._moves(_TABLES[replica]) if not move.state.is_final]
             if any(move.num_tries for move in running):
-                self._sometimes[RETRIED] += 1
+                self.sometimes[RETRIED] += 1
             if running:
                 task_uuid, status = running[0].task_uuid, ""
                 with suppress(ClickHouseError):
@@ -173,10 +151,10 @@ class _Run:
     # --- observing -------------------------------------------------------------------------------------------
 
     async def _moves(self, *tables: TableZnodes) -> list[PartMove]:
-        """Read with a new session each time, because a restart of the coordinator ends the observer's too."""
+        """Read the moves with a new session, because a restart of the coordinator ends the observer's too."""
         while True:
             with suppress(CoordinationError):
-                session = await self._cluster.observer()
+                session = await self.cluster.observer()
                 moves = [move for table in tables for move in await _read_moves(session, table)]
                 await session.close()
                 return moves
@@ -190,9 +168,9 @@ class _Run:
             await asyncio.sleep(5)
 
     async def _check_rows(self) -> None:
-        """Whichever replica of each shard is read, it must show every stored row exactly once."""
+        """Check that any pair of replicas, one from each shard, has every stored row exactly once."""
         keys = {
-            name: Counter((await self._cluster.server(name).scan(*_NAME)).column("k").to_pylist())
+            name: Counter((await self.cluster.server(name).scan(*_NAME)).column("k").to_pylist())
             for name in _TOPOLOGY.servers
         }
         first, second = ([name for name in keys if _TABLES[name] == shard] for shard in _SHARDS)
@@ -204,20 +182,25 @@ class _Run:
                 raise PropertyBroken(ONCE, f"{one} and {other} together have keys {twice} more than once")
 
     async def _check_moves(self) -> None:
-        session, moves = await self._cluster.observer(), await self._moves(*_SHARDS)
+        session, moves = await self.cluster.observer(), await self._moves(*_SHARDS)
         for table in _SHARDS:
             if pins := parse_pins((await session.get(table.pinned_part_uuids))[0], table.root):
                 raise PropertyBroken(UNPINNED, f"{table.root} still pins {sorted(pins)}")
         await session.close()
         for move in moves:
             answers, is_done = self._kills.get(move.task_uuid, set()), move.state is MoveState.DONE
-            if "waiting" in answers if is_done else ("cant_cancel" in answers or not answers):
+            was_accepted = "waiting" in answers
+            cannot_have_killed = not answers or "cant_cancel" in answers
+            if (is_done and was_accepted) or (not is_done and cannot_have_killed):
                 raise PropertyBroken(KILL_HOLDS, f"KILL answered {sorted(answers)}, but the result is {move}")
-            self._sometimes[MOVED if is_done else ROLLED_BACK if move.dst_part_name else KILLED_EARLY] += 1
+            if is_done:
+                self.sometimes[MOVED] += 1
+            else:
+                self.sometimes[ROLLED_BACK if move.dst_part_name else KILLED_EARLY] += 1
             if "cant_cancel" in answers:
-                self._sometimes[KILLED_TOO_LATE] += 1
+                self.sometimes[KILLED_TOO_LATE] += 1
         arrivals = Counter(move.part_uuid for move in moves if move.state is MoveState.DONE)
-        self._sometimes.update(MOVED_AGAIN for times in arrivals.values() if times > 1)
+        self.sometimes.update(MOVED_AGAIN for times in arrivals.values() if times > 1)
 
 
 async def _read_moves(session: Session, table: TableZnodes) -> list[PartMove]:

@@ -1,8 +1,9 @@
-"""Simulates a Replicated database: concurrent DDL and inserts, while a replica joins, leaves or is restored."""
+"""The workload of a Replicated database: concurrent DDL and inserts, while a replica joins, leaves or is restored."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
@@ -12,16 +13,13 @@ import pyarrow as pa
 
 from clickhouse_sim.simulation.faults.at_a_moment import CRASH, FULL_DISK, SESSION_LOSS, AtAMoment
 from clickhouse_sim.simulation.faults.injection import Faults
-from clickhouse_sim.simulation.faults.kinds import Scene
 from clickhouse_sim.simulation.harness.client import LONGEST_WAY_SECONDS, SimulatedClient
 from clickhouse_sim.simulation.harness.database import DATABASE, ZNODES, DatabaseCluster, command_of, replicated
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.harness.report import run_fields
-from clickhouse_sim.simulation.harness.run import heal, pause, prepared
-from clickhouse_sim.simulation.properties.clean_shutdown import check_stops
+from clickhouse_sim.simulation.harness.waiting import pause
+from clickhouse_sim.simulation.harness.workload import Client, Result
 from clickhouse_sim.simulation.properties.database_log import RESTORED, DatabaseLog, Row
-from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
-from clickhouse_sim.simulation.runners.ddl_queue import DdlReport
+from clickhouse_sim.simulation.runners.cluster_workload import ShardedWorkload
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR
 from replica.api.commands import (
@@ -33,6 +31,7 @@ from replica.api.commands import (
 )
 from replica.api.errors import ClickHouseError, DatabaseNotEmpty
 from replica.cluster.database.znodes import DatabaseZnodes
+from replica.protocol.plurals import counted
 from replica.protocol.topology import Shard, Topology
 
 _STRIKES = {
@@ -75,30 +74,28 @@ class DatabasePlan:
     longest_down_seconds: int = 20
 
 
-def simulate_database(
-    seed: int, plan: DatabasePlan, *, tape: Tape | None = None, recording: Recording | None = None
-) -> DdlReport:
-    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    return run_checked(*prepared(_Run, seed, plan, tape, recording))
+class DatabaseWorkload(ShardedWorkload[DatabasePlan]):
+    cluster: DatabaseCluster
 
-
-class _Run:
     def __init__(self, tape: Tape, plan: DatabasePlan, recording: Recording | None) -> None:
-        self._tape = tape
-        self._plan = plan
-        self._log = log = DatabaseLog()
+        super().__init__(tape, plan, recording)
+        self._log = DatabaseLog()
+        self._engines: tuple[str, ...] = _ENGINES
+        self._creating: set[int] = set()  # the clients that wait for the CREATE of a replicated table
+        self._uuids, self._keys = count(1), count(1)
+        self._acknowledged: list[str] = []
+
+    async def setup(self) -> None:
+        tape, log = self.tape, self._log
         topology = Topology(_LAYOUTS[tape.choose("shards", (1, 2))])
-        self._cluster = log.cluster = cluster = DatabaseCluster(
-            tape, topology, recording=recording, follow=log.follow
-        )
-        self._faults = Faults.of_shards(cluster, tape, plan.longest_down_seconds)
-        scene = Scene(cluster.world, tape, cluster.replicas, cluster.start, cluster.client_behavior)
+        self.cluster = log.cluster = DatabaseCluster(tape, topology, recording=self.recording, follow=log.follow)
+        self.faults = Faults(self.scene(), self.plan.longest_down_seconds)
         self._strikes = [
-            AtAMoment(scene, strike, name, 8, (0, 0.002, 0.01, 0.03)) for name, strike in _STRIKES.items()
+            AtAMoment(self.scene(), strike, name, 8, (0, 0.002, 0.01, 0.03)) for name, strike in _STRIKES.items()
         ]
+        self.triggered += self._strikes
         log.on_step = lambda server: tape.choose("fault in a statement", self._strikes).comes(server)
-        if recording is not None:
-            recording.course = lambda: self._faults.course(+log.seen)
+
         settings = {"logs_to_keep": tape.choose("logs_to_keep", ("1000", "2", "5"))}
         self._joining = CreateReplicatedDatabase(
             DATABASE, if_not_exists=True, zookeeper_path=ZNODES.root, settings=settings
@@ -106,52 +103,48 @@ class _Run:
         self._restores = tape.choose("a replica is dropped and restored", (False, False, False, True))
         # As in ClickHouse, a restored replica keeps a detached table that the others have attached and dropped.
         self._of_table = _OF_TABLE if self._restores else (*_OF_TABLE, _DETACH)
-        self._engines: tuple[str, ...] = _ENGINES
-        self._creating: set[int] = set()  # the clients that wait for the CREATE of a replicated table
-        self._uuids, self._keys = count(1), count(1)
-        self._acknowledged: list[str] = []
+        await self.cluster.execute_everywhere(command_of("CREATE TABLE default.source (k UInt64) ENGINE = Memory"))
+        for name in self.cluster.replicas:
+            if name != _VISITOR:
+                await self.cluster.client("operator").execute_until_done(name, self._joining)
 
-    async def run(self, seed: int) -> DdlReport:
-        plan, cluster, faults = self._plan, self._cluster, self._faults
-        await cluster.execute_everywhere(command_of("CREATE TABLE default.source (k UInt64) ENGINE = Memory"))
-        for name in (name for name in cluster.replicas if name != _VISITOR):
-            await cluster.client("operator").execute_until_done(name, self._joining)
-        workloads = [self._visit(), *map(self._submit, range(plan.clients))]
-        await cluster.run_under(self, plan.faults, plan.pause_seconds, workloads)
+    def clients(self) -> list[Client]:
+        return [self._visit(), *map(self._submit, range(self.plan.clients))]
+
+    async def inject_faults(self, clients: list[asyncio.Task[None]]) -> None:
+        await pause(self.tape, self.plan.pause_seconds)  # lets the clients create their first tables
+        await super().inject_faults(clients)
+
+    async def check(self) -> Result:
         await asyncio.sleep(_CLEANUP_SECONDS)
-        await cluster.converge()
+        await self.cluster.converge()
         await self._attach_all()
         await self._log.check_at_rest()
-        faults.seen.update({strike.name: strike.seen for strike in self._strikes if strike.seen})
-        seen, reached = dict(sorted(faults.seen.items())), dict(sorted((+self._log.seen).items()))
-        report = DdlReport(*run_fields(seed, cluster.world), seen, faults.enabled, self._acknowledged, reached)
-        await check_stops(cluster.world)
-        return report
+        self.faults.seen.update({strike.name: strike.seen for strike in self._strikes if strike.seen})
+        summary = f"{counted(len(self._acknowledged), 'DDL statement')} acknowledged"
+        return Result(summary, {"acknowledged": self._acknowledged})
 
-    async def inject(self, count: int, pause_seconds: int) -> None:
-        await pause(self._tape, pause_seconds)  # for the first tables
-        await self._faults.inject(count, pause_seconds)
-
-    def heal(self) -> None:
-        heal(self._faults, *self._strikes)
+    def reached(self) -> Mapping[str, int]:
+        return {state: times for state, times in self._log.seen.items() if times > 0}
 
     async def _attach_all(self) -> None:
         """Bring the detached tables and their rows into the final check."""
-        cluster = self._cluster
+        cluster = self.cluster
         for name in cluster.replicas:
             while detached := cluster.server(name).replicated_databases[DATABASE].local.detached():
                 await cluster.client("operator").execute(name, replicated(_ATTACH.format(table=min(detached))))
                 await cluster.converge()
 
     async def _visit(self) -> None:
-        operator = self._cluster.client("operator")
-        await pause(self._tape, self._tape.choose("latest join", (1, 10)))
+        """Join the database late with one replica, which may then be dropped and restored, or leave and return."""
+        operator = self.cluster.client("operator")
+        await pause(self.tape, self.tape.choose("latest join", (1, 10)))
         await operator.execute_until_done(_VISITOR, self._joining)
         if self._restores:
-            await pause(self._tape, 10)
+            await pause(self.tape, 10)
             await self._drop_and_restore(operator)
-        elif self._tape.choose("a replica leaves", (False, False, True)):
-            await pause(self._tape, 10)
+        elif self.tape.choose("a replica leaves", (False, False, True)):
+            await pause(self.tape, 10)
             # As in ClickHouse, a table needs manual repair if its only replica that is not lost is dropped.
             self._engines = ("MergeTree",)
             await asyncio.sleep(1)
@@ -161,15 +154,15 @@ class _Run:
             await operator.execute_until_done(_VISITOR, self._joining)
 
     async def _drop_and_restore(self, operator: SimulatedClient) -> None:
-        network, stored = self._cluster.world.network, self._log.znodes
-        znodes = DatabaseZnodes(ZNODES.root, f"{self._cluster.config(_VISITOR).shard}|{_VISITOR}")
+        network, stored = self.world.network, self._log.znodes
+        znodes = DatabaseZnodes(ZNODES.root, f"{self.cluster.config(_VISITOR).shard}|{_VISITOR}")
         while znodes.replica in stored:
             network.cut(_VISITOR, COORDINATOR)  # only an inactive replica can be dropped
             if not await operator.try_execute("r1", DropDatabaseReplica(znodes.name, DATABASE)):
                 await asyncio.sleep(LONGEST_WAY_SECONDS)
         network.heal(_VISITOR, COORDINATOR)
         while znodes.replica not in stored:
-            await pause(self._tape, 10)
+            await pause(self.tape, 10)
             await operator.try_execute(_VISITOR, RestoreDatabaseReplica(DATABASE))
         self._log.seen[RESTORED] += 1
 
@@ -185,10 +178,10 @@ class _Run:
                 await asyncio.sleep(LONGEST_WAY_SECONDS)
 
     async def _submit(self, number: int) -> None:
-        client, tape = self._cluster.client(f"c{number}"), self._tape
-        for _ in range(self._plan.statements):
-            await pause(tape, tape.choose("pace", (1, self._plan.pause_seconds)), "pause before a DDL statement")
-            server = tape.choose("replica", self._cluster.world.running or self._cluster.replicas)
+        client, tape = self.cluster.client(f"c{number}"), self.tape
+        for _ in range(self.plan.statements):
+            await pause(tape, tape.choose("pace", (1, self.plan.pause_seconds)), "pause before a DDL statement")
+            server = tape.choose("replica", self.world.running or self.cluster.replicas)
             table = tape.choose("table", (_NAMES[0], *_NAMES))
             if "ReplicatedMergeTree" in (statement := self._statement(table)):
                 self._creating.add(number)
@@ -201,8 +194,8 @@ class _Run:
                 await self._insert(client, server, table)
 
     def _statement(self, table: str) -> str:
-        """Races, and names of columns and tables that are taken or missing, make some fail on the initiator."""
-        tape, model = self._tape, self._log.model
+        """Draw a statement for the table. Races, and names that are taken or missing, make some fail on purpose."""
+        tape, model = self.tape, self._log.model
         texts: tuple[str, ...]
         if table in model.tables:
             texts = self._of_table
@@ -221,13 +214,13 @@ class _Run:
         )
 
     async def _insert(self, client: SimulatedClient, server: str, name: str) -> None:
-        if (table := self._cluster.definitions(server).get(name)) is None:
+        if (table := self.cluster.definitions(server).get(name)) is None:
             return
-        key, worker = next(self._keys), self._cluster.server(server).replicated_databases[DATABASE]
+        key, worker = next(self._keys), self.cluster.server(server).replicated_databases[DATABASE]
         self._log.rows[key] = Row(server, table.uuid, worker.position)
         with suppress(ClickHouseError):
             block = pa.table({"k": pa.array([key], pa.uint64())})
             outcome = await client.insert(server, name, InsertOptions(), block, database=DATABASE)
-            if not outcome.failure() and self._cluster.definitions(server).get(name) == table:
+            if not outcome.failure() and self.cluster.definitions(server).get(name) == table:
                 return
         self._log.rows.pop(key, None)  # it may be in no table, or in another one

@@ -19,7 +19,7 @@ from replica.storage.runtime.environment import Chance
 
 
 @dataclass(frozen=True, slots=True)
-class AlterWorkload:
+class AlterClient:
     client: SimulatedClient
     chance: Chance
     replicas: Sequence[str]

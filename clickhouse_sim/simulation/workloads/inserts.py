@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.simulation.harness.client import InsertClient
-from clickhouse_sim.simulation.harness.run import pause
+from clickhouse_sim.simulation.harness.waiting import pause
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory, Way, block_of
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import ClickHouseError, TooFewLiveReplicas

@@ -36,7 +36,7 @@ _TABLE = (DEFAULT_DATABASE, "t")
 
 
 @dataclass(frozen=True, slots=True)
-class MutationWorkload:
+class MutationClient:
     """No statement is retried: a mutation of unknown status would be applied twice."""
 
     plan: MutationPlan

@@ -6,7 +6,7 @@ import asyncio
 from itertools import product
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
-from clickhouse_sim.simulation.harness.run import pause
+from clickhouse_sim.simulation.harness.waiting import pause
 from coordinator.api import NoNode, NotEmpty, Session
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import (

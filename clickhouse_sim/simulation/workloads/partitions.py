@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import replace
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
-from clickhouse_sim.simulation.harness.run import pause
+from clickhouse_sim.simulation.harness.waiting import pause
 from clickhouse_sim.simulation.model.client_history import PartitionHistory, block_of
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger
 from replica.api.commands import (

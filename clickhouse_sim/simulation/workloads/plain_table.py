@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
-from clickhouse_sim.simulation.harness.run import pause
+from clickhouse_sim.simulation.harness.waiting import pause
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from clickhouse_sim.simulation.properties.plain.statements import Statement, Statements
 from replica.api.commands import (

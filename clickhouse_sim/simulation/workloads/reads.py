@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
-from clickhouse_sim.simulation.harness.run import pause
+from clickhouse_sim.simulation.harness.waiting import pause
 from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.properties.defects import Defects
 from clickhouse_sim.simulation.properties.sequential_reads import SequentialRead

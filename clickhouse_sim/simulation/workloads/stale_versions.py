@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
-from clickhouse_sim.simulation.harness.run import pause
+from clickhouse_sim.simulation.harness.waiting import pause
 from clickhouse_sim.simulation.properties.metadata_versions import MetadataVersions
 from coordinator.api import BadVersion, CoordinationError, Session
 from replica.api.commands import RestartReplica
@@ -18,7 +18,7 @@ _RESTART = RestartReplica(DEFAULT_DATABASE, "t")
 
 
 @dataclass(frozen=True, slots=True)
-class StaleVersionWorkload:
+class StaleVersionClient:
     cluster: SimulatedCluster
     client: SimulatedClient
     chance: Chance

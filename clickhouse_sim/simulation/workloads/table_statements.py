@@ -44,7 +44,7 @@ _UNDO: tuple[Command, ...] = (
 
 
 @dataclass(frozen=True, slots=True)
-class TableStatementWorkload:
+class TableStatementClient:
     client: SimulatedClient
     chance: Chance
     replicas: Sequence[str]

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
-from clickhouse_sim.simulation.harness.run import pause
 from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.harness.views import ViewShape
+from clickhouse_sim.simulation.harness.waiting import pause
 from replica.api.commands import DropTable
 from replica.server.service.server import DEFAULT_DATABASE
 from replica.storage.runtime.environment import Chance

@@ -18,7 +18,6 @@ from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.properties import at_rest
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.reports.verdict import judge
-from clickhouse_sim.simulation.runners import registry as plays
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.loop import SimulationError
@@ -144,7 +143,7 @@ def test_recording_changes_nothing() -> None:
 def test_the_exit_code_says_how_it_ended(
     problem: Exception, exit_code: int, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(plays, "simulate", _raising(problem))
+    monkeypatch.setattr("clickhouse_sim.simulation.reports.verdict.simulate", _raising(problem))
     result = chsim("--seed", "1", "--format", "pretty", "--runs", str(tmp_path))
     assert result.exit_code == exit_code
     assert said in result.output

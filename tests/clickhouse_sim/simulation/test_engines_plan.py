@@ -6,12 +6,12 @@ import pytest
 
 from clickhouse_sim.simulation.model.plans import ENGINES
 from clickhouse_sim.simulation.properties.mutations.merging_model import COMBINED, EMPTIED, EXPIRED, TTL_MERGE
-from clickhouse_sim.simulation.runners.registry import play
+from clickhouse_sim.simulation.runners.runner import simulate
 
 
 @pytest.mark.exhaustive
 def test_each_engine_follows_the_model():
-    reports = [play(seed, plan) for seed, plan in enumerate(ENGINES[::2])]
+    reports = [simulate(seed, plan) for seed, plan in enumerate(ENGINES[::2])]
     for event in (COMBINED, EMPTIED, EXPIRED, TTL_MERGE):
         assert any(report.sometimes[event] for report in reports), event
 
@@ -26,4 +26,4 @@ def test_each_engine_follows_the_model():
     ids=["short", "whole"],
 )
 def test_one_engine_follows_the_model_reproducibly(plan):
-    assert play(1, plan) == play(1, plan)
+    assert simulate(1, plan) == simulate(1, plan)

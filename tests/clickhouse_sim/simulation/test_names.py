@@ -15,7 +15,7 @@ from clickhouse_sim.simulation.properties import loss_is_reported, sometimes
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain import sometimes as local_sometimes
 from clickhouse_sim.simulation.reports.verdict import judge
-from clickhouse_sim.simulation.runners import replicated
+from clickhouse_sim.simulation.runners import cluster_workload
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from tests.support.paths import ROOT
 
@@ -59,7 +59,7 @@ def test_a_failed_run_shows_and_stores_the_same_names(monkeypatch, tmp_path, cap
         ),
     )
     monkeypatch.setattr(command, "ALL_PLANS", {"short": plan})
-    monkeypatch.setattr(replicated, "check_stops", fail)
+    monkeypatch.setattr(cluster_workload, "check_stops", fail)
     assert command.one_seed(1, "short", tmp_path, Renderer("pretty")) == 1
     out, err = capsys.readouterr()
     assert out == "seed 1: invariant violated\n  data loss is reported: 4 rows are missing\n"

@@ -10,14 +10,15 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.properties import database_log
 from clickhouse_sim.simulation.reports.run_folder import VERDICT, write_run
 from clickhouse_sim.simulation.reports.verdict import judge
-from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS
+from clickhouse_sim.simulation.runners.runner import simulate
 from clickhouse_sim.simulation.world.tape import Tape
 
 PLAN = ALL_PLANS["replicated-database"]
 
 
 def test_a_seed_is_reproducible() -> None:
-    assert play(1, PLAN) == play(1, PLAN)
+    assert simulate(1, PLAN) == simulate(1, PLAN)
 
 
 def test_a_failed_run_is_saved(monkeypatch, tmp_path):
@@ -39,7 +40,7 @@ def test_the_common_states_are_reached() -> None:
     """The first seeds suffice until the protocol changes."""
     missing = set(database_log.NAMES) - {database_log.SKIPPED}  # one seed in fifty
     for seed in (1, 4, 5, 8, 17, *range(50, 600)):
-        missing -= play(seed, PLAN).sometimes.keys()
+        missing -= simulate(seed, PLAN).sometimes.keys()
         if not missing:
             break
     assert not missing

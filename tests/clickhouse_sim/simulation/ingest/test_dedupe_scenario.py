@@ -24,10 +24,10 @@ from clickhouse_sim.simulation.ingest.dedupe_scenario import (
     IN_MEMORY,
     DedupePlan,
     SimulatedLedger,
-    simulate_dedupe,
 )
 from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as PROGRAMMING_ERROR
 from clickhouse_sim.simulation.reports.verdict import judge
+from clickhouse_sim.simulation.runners.runner import simulate
 from tests.support.seeds import SEARCH
 
 SEEDS = range(40)
@@ -44,7 +44,7 @@ def test_every_promise_holds_under_faults(plan: DedupePlan) -> None:
 @pytest.mark.exhaustive
 @pytest.mark.timeout(3600)
 def test_the_interesting_things_do_happen() -> None:
-    reports = [simulate_dedupe(seed, plan) for plan in (IN_MEMORY, DURABLE, FULL) for seed in SEEDS]
+    reports = [simulate(seed, plan) for plan in (IN_MEMORY, DURABLE, FULL) for seed in SEEDS]
     faults = {kind for report in reports for kind in report.faults}
     assert faults == {"crash", "process clock skew", "message loss", "route change", "ledger errors"}
     for state in reports[0].sometimes:
@@ -56,15 +56,15 @@ def test_the_interesting_things_do_happen() -> None:
 def test_a_crash_between_claim_and_effect_loses_more_with_a_ledger_than_without() -> None:
     """The claim is durable and the effect is not: who needs both or neither needs an outbox around the two."""
     calm = {"events_per_producer": 6, "faults": 14}
-    doubled = [simulate_dedupe(seed, replace(IN_MEMORY, **calm)) for seed in SEEDS]
-    durable = [simulate_dedupe(seed, replace(DURABLE, **calm)) for seed in SEEDS]
-    assert sum(report.lost for report in durable) > sum(report.lost for report in doubled)
+    doubled = [simulate(seed, replace(IN_MEMORY, **calm)) for seed in SEEDS]
+    durable = [simulate(seed, replace(DURABLE, **calm)) for seed in SEEDS]
+    assert sum(report.metrics["lost"] for report in durable) > sum(report.metrics["lost"] for report in doubled)
 
 
 @pytest.mark.parametrize("plan", [IN_MEMORY, FULL], ids=["in memory", "full"])
 def test_equal_seeds_give_equal_runs(plan: DedupePlan) -> None:
-    assert simulate_dedupe(7, plan) == simulate_dedupe(7, plan)
-    assert simulate_dedupe(7, plan).trace_hash != simulate_dedupe(8, plan).trace_hash
+    assert simulate(7, plan) == simulate(7, plan)
+    assert simulate(7, plan).trace_hash != simulate(8, plan).trace_hash
 
 
 # --- broken gateways ----------------------------------------------------------------------------------------------
@@ -256,4 +256,4 @@ def test_a_broken_one_is_caught(plan: DedupePlan, broken: dict[str, Callable[...
 
 def _simulate_all(plan: DedupePlan) -> None:
     for seed in SEEDS:
-        simulate_dedupe(seed, plan)
+        simulate(seed, plan)

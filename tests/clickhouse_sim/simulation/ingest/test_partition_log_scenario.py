@@ -21,10 +21,10 @@ from clickhouse_sim.simulation.ingest.partition_log_scenario import (
     STANDARD,
     WITHOUT_CACHE,
     PartitionLogPlan,
-    simulate_partition_log,
 )
 from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as PROGRAMMING_ERROR
 from clickhouse_sim.simulation.reports.verdict import judge
+from clickhouse_sim.simulation.runners.runner import simulate
 
 SEEDS = range(25)
 PLANS = {"standard": STANDARD, "without cache": WITHOUT_CACHE, "crowded": CROWDED}
@@ -35,13 +35,13 @@ PLANS = {"standard": STANDARD, "without cache": WITHOUT_CACHE, "crowded": CROWDE
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.slow
 def test_every_invariant_holds_under_faults(plan: PartitionLogPlan, seed: int) -> None:
-    simulate_partition_log(seed, plan)
+    simulate(seed, plan)
 
 
 @pytest.mark.exhaustive
 @pytest.mark.timeout(3600)
 def test_the_interesting_things_do_happen() -> None:
-    reports = [simulate_partition_log(seed) for seed in SEEDS]
+    reports = [simulate(seed, STANDARD) for seed in SEEDS]
     assert {kind for report in reports for kind in report.faults} == {
         "database connection loss",
         "queue options change",
@@ -59,14 +59,14 @@ def test_the_interesting_things_do_happen() -> None:
 @pytest.mark.timeout(3600)
 def test_the_cache_changes_nothing_but_how_much_is_probed() -> None:
     for seed in SEEDS[:8]:
-        runs = [simulate_partition_log(seed, plan) for plan in PLANS.values()]
-        assert len({replace(run, narrowed=0).trace_hash for run in runs}) == 1
-        assert runs[0].narrowed > runs[1].narrowed == 0
+        runs = [simulate(seed, plan) for plan in PLANS.values()]
+        assert len({run.trace_hash for run in runs}) == 1
+        assert runs[0].metrics["narrowed"] > runs[1].metrics["narrowed"] == 0
 
 
 def test_equal_seeds_give_equal_runs() -> None:
-    assert simulate_partition_log(7) == simulate_partition_log(7)
-    assert simulate_partition_log(7).trace_hash != simulate_partition_log(8).trace_hash
+    assert simulate(7, STANDARD) == simulate(7, STANDARD)
+    assert simulate(7, STANDARD).trace_hash != simulate(8, STANDARD).trace_hash
 
 
 # --- broken ones --------------------------------------------------------------------------------------------------

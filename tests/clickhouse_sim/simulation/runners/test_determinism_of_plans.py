@@ -21,12 +21,11 @@ from types import FrameType
 import pytest
 
 from clickhouse_sim.simulation.model.plans import PLAIN, PLANS
-from clickhouse_sim.simulation.runners.non_replicated import simulate_plain
-from clickhouse_sim.simulation.runners.replicated import simulate
+from clickhouse_sim.simulation.runners.runner import simulate
 from tests.support.paths import ROOT
 
 PROGRAM = Path(__file__).with_name("histories_of_plans.py")
-EVERY_PLAN = (*PLANS, "plain", "dedupe", "partition log")
+EVERY_PLAN = (*PLANS, "plain", "dedupe", "partition-log")
 
 REAL_TIME = {
     time.time,
@@ -52,7 +51,7 @@ def begun(hash_seed: str, junk: str, order: str, plans: tuple[str, ...]) -> subp
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize(
     "plans",
-    [("plain", "dedupe", "partition log"), pytest.param(EVERY_PLAN, marks=pytest.mark.exhaustive)],
+    [("plain", "dedupe", "partition-log"), pytest.param(EVERY_PLAN, marks=pytest.mark.exhaustive)],
     ids=["short plans", "each plan"],
 )
 def test_a_seed_gives_the_same_run_in_two_processes(plans: tuple[str, ...]) -> None:
@@ -103,10 +102,10 @@ def test_a_history_does_not_ask_the_machine(name: str) -> None:
 
 def test_a_history_of_a_plain_table_does_not_ask_the_machine() -> None:
     plan = replace(PLAIN, blocks_per_client=5, faults=5, statements=8)
-    simulate_plain(1, plan)  # what is imported late is imported now
+    simulate(1, plan)  # what is imported late is imported now
     found: list[str] = []
     with calls_to_the_machine(found):
-        simulate_plain(1, plan)
+        simulate(1, plan)
     assert found == []
 
 

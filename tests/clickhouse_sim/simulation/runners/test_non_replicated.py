@@ -14,7 +14,7 @@ from clickhouse_sim.simulation.properties.plain import parts_model
 from clickhouse_sim.simulation.properties.plain.every_step import TableInvariants
 from clickhouse_sim.simulation.properties.plain.nothing_left_on_disk import left_over
 from clickhouse_sim.simulation.properties.plain.parts_are_disjoint import check_shown
-from clickhouse_sim.simulation.runners.non_replicated import simulate_plain
+from clickhouse_sim.simulation.runners.runner import simulate
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.api.commands import (
     AttachPartition,
@@ -32,9 +32,9 @@ SMALL = replace(PLAIN, blocks_per_client=8, statements=15, faults=12, restarts=2
 
 @pytest.mark.parametrize("seed", [1, 2])
 def test_what_is_acknowledged_is_there_once_unless_dropped(seed: int) -> None:
-    report = simulate_plain(seed, SMALL)
-    assert len(report.acknowledged) == 16
-    assert report.statements > 0
+    report = simulate(seed, SMALL)
+    assert len(report.metrics["acknowledged"]) == 16
+    assert report.metrics["statements"] > 0
 
 
 # --- what would be noticed -------------------------------------------------------------------------------------

@@ -18,7 +18,7 @@ from clickhouse_sim.simulation.model.plans import (
     Plan,
 )
 from clickhouse_sim.simulation.properties.sometimes import LEFT, WENT_TOGETHER
-from clickhouse_sim.simulation.runners.replicated import simulate
+from clickhouse_sim.simulation.runners.runner import simulate
 from tests.support.seeds import SEARCH, assert_reached
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
@@ -37,8 +37,8 @@ def reports(plan: str) -> Iterator[Report]:
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_every_acknowledged_block_is_on_every_replica_exactly_once(seed: int) -> None:
     report = report_of("standard", seed)
-    assert len(report.acknowledged) == 30
-    assert (report.lost_parts, report.missing_rows) == (0, 0)
+    assert len(report.metrics["acknowledged"]) == 30
+    assert (report.metrics["lost_parts"], report.metrics["missing_rows"]) == (0, 0)
 
 
 @pytest.mark.sample(1)
@@ -46,8 +46,8 @@ def test_every_acknowledged_block_is_on_every_replica_exactly_once(seed: int) ->
 @pytest.mark.parametrize(("plan", "blocks"), [("forgetful", 80), ("dropping", 60), ("destructive", 30)])
 def test_every_block_is_acknowledged(plan: str, blocks: int, seed: int) -> None:
     report = report_of(plan, seed)
-    assert len(report.acknowledged) == blocks
-    assert report.lost_parts or not report.missing_rows
+    assert len(report.metrics["acknowledged"]) == blocks
+    assert report.metrics["lost_parts"] or not report.metrics["missing_rows"]
 
 
 @pytest.mark.exhaustive
@@ -66,7 +66,8 @@ def test_every_kind_of_fault_occurs_and_some_runs_have_few_kinds() -> None:
 @pytest.mark.exhaustive
 def test_the_log_is_trimmed_and_ids_are_evicted() -> None:
     assert any(
-        each.trimmed_entries > 100 and each.forgotten_ids > max(100, 10 * each.stored_again)
+        each.metrics["trimmed_entries"] > 100
+        and each.metrics["forgotten_ids"] > max(100, 10 * each.metrics["stored_again"])
         for each in reports("forgetful")
     )
 
@@ -76,8 +77,8 @@ def test_parts_are_rewritten_in_several_steps_of_an_upgrade() -> None:
     """Batched blocks meet their own retries with different combinations of id versions."""
     steps: set[frozenset[str]] = set()
     for report in reports("forgetful"):
-        if report.rewritten_parts:
-            steps.add(frozenset(report.deduplication_versions.values()))
+        if report.metrics["rewritten_parts"]:
+            steps.add(frozenset(report.metrics["deduplication_versions"].values()))
         if len(steps) == 3:
             break
     assert len(steps) == 3
@@ -86,20 +87,20 @@ def test_parts_are_rewritten_in_several_steps_of_an_upgrade() -> None:
 @pytest.mark.exhaustive
 def test_partition_commands_remove_ids_while_inserts_are_batched() -> None:
     assert any(
-        each.partition_entries > 5 and each.forgotten_ids > 10 and each.sometimes[WENT_TOGETHER]
+        each.metrics["partition_entries"] > 5 and each.metrics["forgotten_ids"] > 10 and each.sometimes[WENT_TOGETHER]
         for each in reports("dropping")
     )
 
 
 @pytest.mark.exhaustive
 def test_replicas_that_are_down_for_long_are_lost_and_clone() -> None:
-    assert any(lost >= 2 for lost in accumulate(each.lost_replicas for each in reports("left-behind")))
+    assert any(lost >= 2 for lost in accumulate(each.metrics["lost_replicas"] for each in reports("left-behind")))
 
 
 @pytest.mark.exhaustive
 def test_disks_are_lost_files_are_corrupted_and_last_copies_are_destroyed() -> None:
     assert_reached({"lost disk", "disk corruption"}, (each.faults for each in reports("destructive")))
-    assert any(each.lost_parts for each in reports("destructive"))
+    assert any(each.metrics["lost_parts"] for each in reports("destructive"))
 
 
 @pytest.mark.exhaustive
@@ -112,14 +113,18 @@ def test_data_is_destroyed_while_the_log_is_trimmed() -> None:
 def test_a_replica_leaves_with_the_only_copy_of_a_part() -> None:
     for report in reports("changing-members"):
         assert report.sometimes[LEFT] >= CHANGING_MEMBERS.member_changes  # a failed CREATE also leaves
-        if report.lost_parts:
+        if report.metrics["lost_parts"]:
             return
     pytest.fail("no part was lost")
 
 
 def test_nothing_is_evicted_with_the_default_windows() -> None:
     report = next(each for each in reports("standard") if each.simulated_seconds < 3600)
-    assert (report.lost_replicas, report.forgotten_ids, report.stored_again) == (0, 0, 0)
+    assert (report.metrics["lost_replicas"], report.metrics["forgotten_ids"], report.metrics["stored_again"]) == (
+        0,
+        0,
+        0,
+    )
 
 
 def test_idle_replicas_do_not_poll() -> None:

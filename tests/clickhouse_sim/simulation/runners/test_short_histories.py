@@ -6,11 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from clickhouse_sim.simulation.ingest.dedupe_scenario import simulate_dedupe
-from clickhouse_sim.simulation.ingest.partition_log_scenario import simulate_partition_log
+from clickhouse_sim.simulation.ingest.dedupe_scenario import IN_MEMORY
+from clickhouse_sim.simulation.ingest.partition_log_scenario import STANDARD
 from clickhouse_sim.simulation.model.plans import PLAIN, PLANS, Plan
-from clickhouse_sim.simulation.runners.non_replicated import simulate_plain
-from clickhouse_sim.simulation.runners.replicated import simulate
+from clickhouse_sim.simulation.runners.runner import simulate
 
 pytestmark = [
     pytest.mark.timeout(3600),
@@ -37,11 +36,11 @@ def test_short_histories_of_replicas_hold(name: str, seeds: range) -> None:
 
 def test_short_histories_of_a_plain_table_hold(seeds: range) -> None:
     for seed in seeds:
-        simulate_plain(seed, replace(PLAIN, blocks_per_client=5, statements=10, faults=8))
+        simulate(seed, replace(PLAIN, blocks_per_client=5, statements=10, faults=8))
 
 
 def test_the_identity_gateway_and_the_partition_log_hold(seeds: range) -> None:
     for seed in range(4 * seeds.start - 3, 4 * seeds.stop - 3):
-        simulate_dedupe(seed)
+        simulate(seed, IN_MEMORY)
     for seed in seeds:
-        simulate_partition_log(seed)
+        simulate(seed, STANDARD)

@@ -11,7 +11,7 @@ from clickhouse_sim.simulation.harness import forced_start, views
 from clickhouse_sim.simulation.model.plans import PLANS
 from clickhouse_sim.simulation.properties.derived_once import NAME
 from clickhouse_sim.simulation.reports.verdict import judge
-from clickhouse_sim.simulation.runners.replicated import simulate
+from clickhouse_sim.simulation.runners.runner import simulate
 from replica.replication.insert.dependents import Route
 from replica.server.engines.writes import Writes
 from tests.support.seeds import SEARCH
@@ -24,16 +24,16 @@ SHORT = replace(PLANS["changing-views"], blocks_per_client=8, view_changes=8)
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(1, 3))
 def test_what_views_make_of_a_block_is_there_once_though_replicas_crash_between(seed: int) -> None:
-    assert len(simulate(seed, PLANS["views"]).acknowledged) == 20
+    assert len(simulate(seed, PLANS["views"]).metrics["acknowledged"]) == 20
 
 
 def test_views_that_come_and_go_make_what_they_have_seen_and_nothing_else() -> None:
-    assert len(simulate(1, SHORT).acknowledged) == 16
+    assert len(simulate(1, SHORT).metrics["acknowledged"]) == 16
 
 
 def test_an_inner_table_behind_a_join_and_a_null_table_gets_each_block_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(views, "SHAPES", [shape for shape in views.SHAPES if shape.rowless])
-    assert len(simulate(1, SHORT).acknowledged) == 16
+    assert len(simulate(1, SHORT).metrics["acknowledged"]) == 16
 
 
 def test_it_is_noticed_when_inserts_go_where_the_first_one_went(monkeypatch: pytest.MonkeyPatch) -> None:

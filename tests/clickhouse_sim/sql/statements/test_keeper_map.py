@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS
+from clickhouse_sim.simulation.runners.runner import simulate
 from replica.api.errors import BadArguments, KeeperException, LimitExceeded
 
 CREATE = "CREATE TABLE latch (holder String, name String) ENGINE = KeeperMap('/latch', 3) PRIMARY KEY name;"
@@ -85,8 +86,8 @@ async def test_at_most_one_strict_insert_of_a_key_succeeds(cluster, loses_messag
 
 
 def test_locks_survive_the_faults_of_the_simulator():
-    report = play(1, ALL_PLANS["keeper-map"])
-    assert report.acknowledged
+    report = simulate(1, ALL_PLANS["keeper-map"])
+    assert report.metrics["acknowledged"]
     assert report.faults
 
 

@@ -13,7 +13,8 @@ from clickhouse_sim.inspector.model.ddl import decode_queues
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.znodes import subtree
 from clickhouse_sim.simulation.runners.ddl_queue import CAUGHT_UP
-from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS
+from clickhouse_sim.simulation.runners.runner import simulate
 from replica.api.commands import EnqueueDdl
 from replica.api.errors import ClickHouseError, KeeperException, TimeoutExceeded, error_class
 from replica.cluster.ddl_queue.entry import QUEUE, DdlEntry, ExecutionStatus, TaskZnodes
@@ -469,4 +470,4 @@ async def test_the_cli_refuses_to_leave_out_a_whole_shard_unless_told(cluster):
 
 @pytest.mark.slow
 def test_the_simulation_plan_reaches_a_host_that_catches_up():
-    assert any(CAUGHT_UP in play(seed, ALL_PLANS["ddl"]).sometimes for seed in range(1, 20))
+    assert any(CAUGHT_UP in simulate(seed, ALL_PLANS["ddl"]).sometimes for seed in range(1, 20))

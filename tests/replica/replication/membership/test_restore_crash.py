@@ -12,7 +12,7 @@ from clickhouse_sim.simulation.model.plans import TREE_LOST
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.equal_parts import check_equal_parts
 from clickhouse_sim.simulation.properties.registered_on_disk import check_parts_on_disk
-from clickhouse_sim.simulation.runners.replicated import simulate
+from clickhouse_sim.simulation.runners.runner import simulate
 from clickhouse_sim.simulation.workloads.operator import lose_tree
 from replica.api.commands import RestoreReplica
 from replica.api.errors import ClickHouseError
@@ -80,4 +80,4 @@ async def test_every_row_comes_back_once_after_a_power_loss(cluster: Cluster) ->
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_all_replicas_come_back_through_faults(seed: int) -> None:
-    assert len(simulate(seed, TREE_LOST).acknowledged) == 16
+    assert len(simulate(seed, TREE_LOST).metrics["acknowledged"]) == 16
