@@ -18,9 +18,9 @@ import clickhouse_driver
 import docker
 import pytest
 
-from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.cluster.coordination import OwnKeeper, OwnZooKeeper
 from clickhouse_sim.cluster.settings import Backend
+from clickhouse_sim.inspector.sources.flight_server import system_rows
 from tests.support.chsim import Chsim
 from tests.support.http_cluster import wait_until
 from tests.support.paths import ROOT

@@ -9,9 +9,9 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 
-from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.settings import Backend
+from clickhouse_sim.inspector.sources.flight_server import system_rows
 from replica.api.commands import InsertStatus
 from tests.support.real_cluster import REPLICAS, Client, RealCluster, wear
 

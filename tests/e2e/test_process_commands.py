@@ -18,12 +18,12 @@ import pytest
 
 from clickhouse_sim.cli.actions import status as cluster_status
 from clickhouse_sim.cli.actions import writable
-from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.cluster import runtime
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.processes import ProcessId, spawn
 from clickhouse_sim.cluster.settings import COORDINATOR
+from clickhouse_sim.inspector.sources.flight_server import system_rows
 from tests.support.paths import ROOT
 
 _CREATE = "CREATE TABLE t (id UInt64) ENGINE = ReplicatedMergeTree('/tables/t', '{replica}') ORDER BY id"

@@ -12,13 +12,13 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 
-from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.coordination import Coordination
 from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.settings import Backend
+from clickhouse_sim.inspector.sources.flight_server import system_rows
 from replica.api.commands import InsertStatus
 from replica.api.errors import ClickHouseError
 from tests.support.chsim import Chsim

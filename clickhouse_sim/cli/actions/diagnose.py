@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 import click
 
 from clickhouse_sim.cli.actions.origin import Origin, even_without_keeper, require_replica
-from clickhouse_sim.cli.actions.znode_queues import unread_notes, unregistered_notes
 from clickhouse_sim.cli.output.diagnoses import print_explanations, print_findings
 from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
 from clickhouse_sim.cli.output.render import Renderer
@@ -31,6 +30,7 @@ from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.shards import send_queues, sharded_tables
 from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.queues import unread_notes, unregistered_notes
 from clickhouse_sim.inspector.sources.capture import Detail, capture_ids
 from clickhouse_sim.inspector.sources.selection import only_selected
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure, is_path

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from clickhouse_sim.cli.actions.local_replicas import LocalReplicas
 from clickhouse_sim.cli.actions.origin import Origin, require_tables
-from clickhouse_sim.cli.actions.znode_queues import unread_notes
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cli.output.log import LoggedEntry, TableLog, listing_of_logs
 from clickhouse_sim.cluster.cluster import Cluster
@@ -14,7 +12,9 @@ from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.inspector.model.decoding import decode_log, decode_tables
 from clickhouse_sim.inspector.model.log_progress import LogProgress
 from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.queues import unread_notes
 from clickhouse_sim.inspector.sources.capture import Detail
+from clickhouse_sim.inspector.sources.local_replicas import LocalReplicas
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 
 

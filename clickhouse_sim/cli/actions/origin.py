@@ -181,7 +181,7 @@ def _http_reports(readers: list[Callable[[], ServerReport]]) -> list[ServerRepor
 
 
 def _local_tables(address: str) -> dict[str, list[Row]]:
-    from clickhouse_sim.cli.actions.system_tables import system_tables
+    from clickhouse_sim.inspector.sources.flight_server import system_tables
     from clickhouse_sim.inspector.sources.system_tables import COLUMNS
 
     return system_tables(address, COLUMNS)
@@ -203,8 +203,8 @@ def _stored_tables(root: Path) -> list[Row]:
 
 
 def _with_verified_copies(cluster: Cluster, snapshot: Snapshot, report: ServerReport) -> ServerReport:
-    from clickhouse_sim.cli.actions.part_copies import verified_copies
-    from clickhouse_sim.cli.actions.system_tables import system_rows
+    from clickhouse_sim.inspector.part_copies import verified_copies
+    from clickhouse_sim.inspector.sources.flight_server import system_rows
 
     def current() -> set[tuple[str, str, str]] | None:
         if (address := cluster.living_replicas().get(report.name)) is None:

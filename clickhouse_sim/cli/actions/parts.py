@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from clickhouse_sim.cli.actions.local_replicas import LocalReplicas
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
+from clickhouse_sim.inspector.sources.local_replicas import LocalReplicas
 from clickhouse_sim.sql.text.table_name import parse_table_name
 
 _PART_COLUMNS = ("partition_id", "name", "rows", "active", "level", "bytes_on_disk")

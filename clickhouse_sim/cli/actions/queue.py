@@ -9,17 +9,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from clickhouse_sim.cli.actions.local_replicas import LocalReplicas
 from clickhouse_sim.cli.actions.origin import Origin, require_replica, require_tables
-from clickhouse_sim.cli.actions.znode_queues import (
-    empty_note,
-    is_copying_log,
-    queue_note,
-    queue_rows,
-    quorums_of,
-    unread_notes,
-    unregistered_notes,
-)
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cli.output.queue import ReplicaQueue, Slots, listing_of_queues
 from clickhouse_sim.cluster.cluster import Cluster
@@ -29,8 +19,18 @@ from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.servers import selected_states, server_states
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
+from clickhouse_sim.inspector.queues import (
+    empty_note,
+    is_copying_log,
+    queue_note,
+    queue_rows,
+    quorums_of,
+    unread_notes,
+    unregistered_notes,
+)
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.inspector.sources.local_replicas import LocalReplicas
 from clickhouse_sim.inspector.sources.session import CONNECT_SECONDS
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from coordinator.api import CoordinationError

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from clickhouse_sim.cli.actions.system_tables import SlowReport, system_rows
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster import zookeeper
@@ -19,6 +18,7 @@ from clickhouse_sim.cluster.runtime import MemberState
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
+from clickhouse_sim.inspector.sources.flight_server import SlowReport, system_rows
 from clickhouse_sim.inspector.sources.readers import concurrently
 from clickhouse_sim.inspector.sources.session import with_session
 from coordinator.api import CoordinationError, Session

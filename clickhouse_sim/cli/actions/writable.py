@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from clickhouse_sim.cli.actions.system_tables import SlowReport, system_rows
 from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
+from clickhouse_sim.inspector.sources.flight_server import SlowReport, system_rows
 from replica.api.commands.clients import ListStartingTables, StartupPhase
 from replica.api.errors import (
     Aborted,

@@ -4,8 +4,9 @@ import asyncio
 
 import pytest
 
-from clickhouse_sim.cli.actions import status, system_tables, writable
+from clickhouse_sim.cli.actions import status, writable
 from clickhouse_sim.cluster.cluster import Cluster
+from clickhouse_sim.inspector.sources import flight_server as system_tables
 from clickhouse_sim.inspector.sources.session import with_session
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from clickhouse_sim.cli.actions.system_tables import local_system_tables, system_rows
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.inspector.sources.flight_server import local_system_tables, system_rows
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from clickhouse_sim.sql.text.table_name import parse_table_name
 from replica.api.errors import UnknownTable
