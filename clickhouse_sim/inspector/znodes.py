@@ -1,4 +1,4 @@
-"""Read tables, replication logs and queues from znodes.
+"""Read log entries, queue entries and subtrees from znodes, without taking a snapshot.
 
 This also works for a stopped replica. Attempt counts and postpone reasons exist only in a replica's memory.
 """
@@ -9,7 +9,6 @@ import contextlib
 from dataclasses import dataclass
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_entry
-from clickhouse_sim.inspector.sources.discovery import search
 from clickhouse_sim.inspector.sources.readers import NotRecorded, Reader, concurrently
 from clickhouse_sim.inspector.sources.secrets import shown_znode, task_of
 from clickhouse_sim.inspector.sources.snapshot import NO_STAT, child_of
@@ -24,40 +23,11 @@ class Znode:
     problem: str = ""  # why it could not be read
 
 
-async def tables(session: Reader) -> list[str]:
-    """The paths of all replicated tables, sorted."""
-    return (await search(session)).tables
-
-
-async def replicas(session: Reader, table_path: str) -> list[str]:
-    return await children(session, f"{table_path}/replicas")
-
-
 async def entries(session: Reader, folder: str) -> list[DecodedEntry]:
     """The entries below a `log` or `queue` znode, in order."""
     names = await children(session, folder)
     found = await session.get_many([f"{folder}/{name}" for name in names])
     return [decode_entry(name, *node) for name, node in zip(names, found, strict=True) if node is not None]
-
-
-async def queue_length(session: Reader, table_path: str, replica: str) -> int:
-    """How many entries wait in the replica's queue."""
-    return len(await children(session, f"{table_path}/replicas/{replica}/queue"))
-
-
-async def unheard(session: Reader, table_path: str, replica: str) -> int:
-    """How many entries of the shared log the replica has not copied into its queue."""
-    found = (await session.get_many([f"{table_path}/replicas/{replica}/log_pointer"]))[0]
-    pointer = int(found[0] or b"0") if found is not None else 0
-    names = await children(session, f"{table_path}/log")
-    return sum(int(name.removeprefix("log-")) >= pointer for name in names)
-
-
-async def is_waited_for(session: Reader, table_path: str, replica: str) -> bool:
-    """Whether the log keeps what this replica has not copied although it is away: it is not marked lost yet."""
-    root = f"{table_path}/replicas/{replica}"
-    is_active, is_lost = await session.get_many([f"{root}/is_active", f"{root}/is_lost"])
-    return is_active is None and is_lost is not None and is_lost[0] != b"1"
 
 
 async def shown(session: Reader, path: str, watch: Watch | None = None) -> tuple[bytes, Stat]:

@@ -30,11 +30,11 @@ from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.shards import send_queues, sharded_tables
 from clickhouse_sim.inspector.model.table import Table
-from clickhouse_sim.inspector.queues import unread_notes, unregistered_notes
 from clickhouse_sim.inspector.sources.capture import Detail, capture_ids
 from clickhouse_sim.inspector.sources.selection import only_selected
 from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure, is_path
 from clickhouse_sim.inspector.sources.snapshot_file import save, snapshot_lines
+from clickhouse_sim.inspector.unread import unread_notes, unregistered_notes
 from replica.protocol.plurals import counted, listed
 
 if TYPE_CHECKING:

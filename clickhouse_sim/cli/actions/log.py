@@ -12,10 +12,10 @@ from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.inspector.model.decoding import decode_log, decode_tables
 from clickhouse_sim.inspector.model.log_progress import LogProgress
 from clickhouse_sim.inspector.model.table import Table
-from clickhouse_sim.inspector.queues import unread_notes
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.local_replicas import LocalReplicas
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
+from clickhouse_sim.inspector.unread import unread_notes
 
 
 def log_listing(table: str | None, folder: Path | Origin, *, is_watched: bool = False) -> Listing:

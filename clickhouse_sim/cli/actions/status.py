@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -16,22 +15,17 @@ from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import MemberState
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
-from clickhouse_sim.inspector import znodes
-from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
+from clickhouse_sim.inspector.backlogs import Backlog, PendingWork, backlog_notes, pending_work
 from clickhouse_sim.inspector.sources.flight_server import SlowReport, system_rows
-from clickhouse_sim.inspector.sources.readers import concurrently
 from clickhouse_sim.inspector.sources.session import with_session
-from coordinator.api import CoordinationError, Session
+from coordinator.api import CoordinationError
 from replica.api.errors import AuthenticationFailed, ClickHouseError
 from replica.protocol.macros import expanded_where_known
-from replica.protocol.quoting import string_literal
 
 ANSWER_SECONDS = 2.0
 SILENT = "does not answer"
 NO_QUERIES = "cannot run queries"
 _PROBE_SECONDS = 1.0  # a replica needs this long to find its SQL engine frozen
-_MANY = 100
-_TABLES_AT_ONCE = 16
 
 _COLUMNS = (
     "name",
@@ -51,32 +45,11 @@ _COLUMNS = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class _Backlog:
-    """What one replica of one table has still to do, by its znodes: entries in its queue, and not yet copied; whether
-    the log is kept for it while it is away."""
-
-    table_path: str
-    replica: str
-    queued: int
-    unheard: int
-    is_waited_for: bool
-
-
-@dataclass(frozen=True, slots=True)
-class _ZnodeSummary:
-    """The backlogs and pending quorums of all tables."""
-
-    backlogs: list[_Backlog]
-    quorums: list[PendingQuorum]
-
-
 def status_listing(folder: Path) -> Listing:
-    """One row a member: what it does, where it listens, how far its tables are behind, which are read-only or do not
-    copy the log any more, and why.
+    """List each member with its state, addresses and lag, and the tables that are read-only or fail to copy the log.
 
     The lag of a replica is the number of log entries that it has not copied into its queue, and of those in it.
-    It is read from the znodes, so that it is known of the dead as well; without a coordinator it is not known.
+    It is read from the znodes, so it is known for stopped replicas too; without a coordinator it is not known.
     """
     cluster = Cluster(ClusterFolder(folder))
     members = cluster.status()
@@ -109,7 +82,7 @@ def status_listing(folder: Path) -> Listing:
     ]
     stops = [f"{each.name} {each.why_stopped}." for each in members if each.why_stopped]
     engines = [f"{name} {NO_QUERIES}. {fault}." for name, fault in faults.items() if fault]
-    notes = [*stops, *engines, *cuts, *slow, *waiting, *_what_grows(backlogs or [])]
+    notes = [*stops, *engines, *cuts, *slow, *waiting, *backlog_notes(backlogs or [])]
     return Listing(_COLUMNS, rows, key=("name",), spare=spare, notes=notes)
 
 
@@ -119,24 +92,8 @@ def _shard(settings: Settings, name: str) -> str:
 
 
 def _has_quorum(member: MemberState) -> bool:
-    """One server of an ensemble may be cut off from those that answer."""
+    """Check the server itself, since it may be partitioned from the part of the ensemble that responded."""
     return member.running and (member.name == COORDINATOR or zookeeper.serves(member.endpoint))
-
-
-def _what_grows(backlogs: Sequence[_Backlog]) -> list[str]:
-    """Where znodes pile up: each entry that a replica does not copy or carry out is one."""
-    notes = [
-        f"{each.replica} is offline, and the log of {each.table_path} retains {each.unheard} entries for it: start "
-        f"it, or run SYSTEM DROP REPLICA {string_literal(each.replica)} FROM TABLE on another replica."
-        for each in backlogs
-        if each.is_waited_for and each.unheard >= _MANY
-    ]
-    notes += [
-        f"{each.replica} has {each.queued} entries in its queue of {each.table_path}: see chsim queue for details."
-        for each in backlogs
-        if each.queued >= _MANY
-    ]
-    return notes
 
 
 def _tables_of(member: MemberState) -> list[dict[str, Any]] | SlowReport | None:
@@ -164,34 +121,12 @@ def _engine_fault(member: MemberState) -> str:
         return ""
 
 
-def _read_znodes(cluster: Cluster) -> _ZnodeSummary | None:
+def _read_znodes(cluster: Cluster) -> PendingWork | None:
     """Read the backlogs and quorums of all tables. Return None if the coordinator does not respond."""
-
-    async def read(session: Session) -> _ZnodeSummary:
-        async def of_table(path: str) -> _ZnodeSummary:
-            backlogs = [await _backlog(session, path, name) for name in await znodes.replicas(session, path)]
-            return _ZnodeSummary(backlogs, await pending_quorums(session, path))
-
-        tables = await concurrently(of_table, await znodes.tables(session), _TABLES_AT_ONCE)
-        return _ZnodeSummary(
-            [each for table in tables for each in table.backlogs],
-            [each for table in tables for each in table.quorums],
-        )
-
     try:
-        return with_session(cluster.coordinator_address(), read, ANSWER_SECONDS, bounded=True)
+        return with_session(cluster.coordinator_address(), pending_work, ANSWER_SECONDS, bounded=True)
     except (ClusterUnreachable, CoordinationError):
         return None
-
-
-async def _backlog(session: Session, path: str, name: str) -> _Backlog:
-    return _Backlog(
-        path,
-        name,
-        await znodes.queue_length(session, path, name),
-        await znodes.unheard(session, path, name),
-        await znodes.is_waited_for(session, path, name),
-    )
 
 
 def _coordinator_row(member: MemberState, *, answered: bool) -> Sequence[Any]:
@@ -203,7 +138,7 @@ def _replica_row(
     member: MemberState,
     report: list[dict[str, Any]] | SlowReport | None,
     engine_fault: str,
-    backlogs: list[_Backlog] | None,
+    backlogs: list[Backlog] | None,
 ) -> Sequence[Any]:
     state = SILENT if member.running and report is None else member.condition.value
     if engine_fault:
@@ -216,9 +151,9 @@ def _replica_row(
     else:
         queued = None if own is None else sum(each.queued for each in own)
         count = None if own is None else len(own)
-    lag = None if own is None else sum(each.queued + each.unheard for each in own)
+    lag = None if own is None else sum(each.lag for each in own)
     readonly = None if tables is None else "; ".join(map(_why_readonly, filter(_is_readonly, tables)))
-    pulling = None if tables is None else "; ".join(map(_why_not_pulled, filter(_is_stuck, tables)))
+    pulling = None if tables is None else "; ".join(map(_why_not_pulled, filter(_fails_to_pull, tables)))
     addresses = (member.endpoint, member.interserver)
     return (
         member.name,
@@ -236,8 +171,8 @@ def _replica_row(
     )
 
 
-def _own(member: MemberState, tables: list[dict[str, Any]] | None, backlogs: list[_Backlog]) -> list[_Backlog]:
-    """The member's among all: those that it names itself, else those of its name."""
+def _own(member: MemberState, tables: list[dict[str, Any]] | None, backlogs: list[Backlog]) -> list[Backlog]:
+    """Select the member's backlogs by the paths and replica names that it reports, or else by its name."""
     if tables is None:
         return [each for each in backlogs if each.replica == member.name]
     named = {(table["zookeeper_path"], table["replica_name"]) for table in tables}
@@ -252,8 +187,8 @@ def _why_readonly(table: dict[str, Any]) -> str:
     return f"{table['table']}: {table['zookeeper_exception'] or 'no reason reported'}"
 
 
-def _is_stuck(table: dict[str, Any]) -> bool:
-    """Whether entries wait in the log since a pull failed: the exception itself stays after the next good one."""
+def _fails_to_pull(table: dict[str, Any]) -> bool:
+    """Check that a pull failed and that entries are still uncopied. The exception alone outlasts a later success."""
     failed = bool(table["last_queue_update_exception"]) and not _is_readonly(table)
     return failed and bool(table["log_pointer"] <= table["log_max_index"])
 

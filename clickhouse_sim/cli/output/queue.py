@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from itertools import groupby
 from operator import attrgetter, itemgetter
-from typing import Any, NamedTuple
+from typing import Any
 
 from clickhouse_sim.cli.output.lines import aligned, table_heading
 from clickhouse_sim.cli.output.listing import Branch, Listing
+from clickhouse_sim.inspector.queues import ReplicaQueue, Slots
 from replica.protocol.plurals import counted
 from replica.protocol.pool_kinds import PoolKind
 
@@ -31,31 +31,6 @@ _ENTRY_COLUMNS = (
 )
 _REPLICA_COLUMNS = ("log_pointer", "fetch_pool_used", "fetch_pool_size", "merge_pool_used", "merge_pool_size")
 _MOST_IDLE_TABLES = 3
-
-
-class Slots(NamedTuple):
-    """The slots of a pool, which all tables of a server share."""
-
-    used: int | None = None
-    size: int | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class ReplicaQueue:
-    """One replica of one table. Each entry has the keys of `_ENTRY_COLUMNS` that are known."""
-
-    table: str
-    path: str
-    replica: str
-    log_pointer: int | None
-    uncopied: int  # log entries from the pointer on
-    slots: Mapping[PoolKind, Slots]
-    entries: Sequence[Mapping[str, Any]]
-    is_complete: bool = True  # false if the queue could not be read
-
-    @property
-    def is_idle(self) -> bool:
-        return self.is_complete and not self.entries and not self.uncopied
 
 
 def listing_of_queues(queues: Sequence[ReplicaQueue], notes: Sequence[str], when_empty: str) -> Listing:

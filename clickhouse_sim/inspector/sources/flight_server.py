@@ -1,4 +1,4 @@
-"""Read the system tables of a running replica."""
+"""Read the system tables of a running replica of the local cluster, through its Flight endpoint."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ import pytest
 
 from clickhouse_sim.cli.actions import status, writable
 from clickhouse_sim.cluster.cluster import Cluster
-from clickhouse_sim.inspector.sources import flight_server as system_tables
+from clickhouse_sim.inspector.sources import flight_server
 from clickhouse_sim.inspector.sources.session import with_session
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
@@ -55,7 +55,7 @@ def test_a_coordinator_that_falls_silent_during_the_read(monkeypatch):
 @pytest.fixture
 def scan_limits(monkeypatch):
     """Shorten the time limit of `status`, except for a replica's first response. Returns the limits of the scans."""
-    limits, connect = {}, system_tables.EndpointClient
+    limits, connect = {}, flight_server.EndpointClient
 
     def client(address, seconds, name):
         is_first = address not in limits
@@ -63,12 +63,12 @@ def scan_limits(monkeypatch):
         return connect(address, 60 if is_first else seconds, name=name)
 
     monkeypatch.setattr(status, "ANSWER_SECONDS", 0.1)
-    monkeypatch.setattr(system_tables, "EndpointClient", client)
+    monkeypatch.setattr(flight_server, "EndpointClient", client)
     return limits
 
 
 def test_a_replica_gets_time_for_each_table(served_cluster, scan_limits, monkeypatch):
-    monkeypatch.setattr(system_tables, "_SECONDS_PER_TABLE", 20)
+    monkeypatch.setattr(flight_server, "_SECONDS_PER_TABLE", 20)
     served_cluster.records("sql", CREATE)
     served_cluster.records("sql", CREATE.replace(" t ", " u ").replace("/t'", "/u'"), "--replica", "r1")
     _, r1, r2 = served_cluster.records("status")
@@ -87,7 +87,7 @@ def test_a_replica_that_only_lacks_its_report_is_not_silent(served_cluster, monk
 
 def test_a_waiting_insert_does_not_call_a_slow_replica_unresponsive(served_cluster, monkeypatch):
     def slow(*_):
-        raise system_tables.SlowReport("late")
+        raise flight_server.SlowReport("late")
 
     monkeypatch.setattr(writable, "system_rows", slow)
     cluster = Cluster(served_cluster.folder)
