@@ -22,7 +22,7 @@ from benchmarks.report import Row, compared, in_turns
 from benchmarks.zookeeper import ZooKeeper
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.proxy.backend import ServerBackend
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.injection.listener import Listener
 from clickhouse_sim.verify.options import Options

@@ -28,8 +28,9 @@ from clickhouse_sim.verify.coverage import (
     Cells,
     Verdict,
 )
+from clickhouse_sim.verify.history.conditions import Conditions, OtherClientConditions
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, parse_schedule
+from clickhouse_sim.verify.history.schedule import Injection, parse_schedule
 from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.judge.causes.findings import cause_of
 from clickhouse_sim.verify.judge.clean_runs import (
@@ -242,7 +243,11 @@ class _Verification:
         """Return a run in a later second if it is usable. Otherwise report it, or a mistake in the first run."""
         tick = (first.settled_at // _CLOCK_TICK_SECONDS + 1) * _CLOCK_TICK_SECONDS  # timestamps must differ
         time.sleep(max(0, tick - time.time()))
-        second = self._observe(backend, Conditions(sampled=list(live_tables(self.options, first))), first.stated)
+        second = self._observe(
+            backend,
+            Conditions(others=OtherClientConditions(sampled=list(live_tables(self.options, first)))),
+            first.stated,
+        )
         judgement = judge_clean(second)
         is_only_ddl = judgement.passed and first.attempts and not second.attempts
         if judgement.passed and not is_only_ddl:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from clickhouse_sim.verify.history.conditions import BackendConditions
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.places import Places
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.injection.listener import Listener
@@ -21,7 +21,7 @@ class Backend(Protocol):
     def environment(self) -> dict[str, str]:
         """Return the variables from which the program takes its addresses."""
 
-    def reset(self, conditions: Conditions, places: Places | None, listener: Listener) -> History:
+    def reset(self, conditions: BackendConditions, places: Places | None, listener: Listener) -> History:
         """Leave only the schema, and return the history that the run will fill."""
 
     def start(self) -> None:

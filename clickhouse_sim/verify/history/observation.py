@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass, field
 
 from clickhouse_sim.verify.history.attempts import Attempt
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.statements import History, Hit
 from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.report import Cause
@@ -50,12 +50,12 @@ class Observation:
     pass on, and `blind_spots` are writes that went around it.
     """
 
-    conditions: Conditions
     topology: Topology
     history: History
     exit: Exit
     tables: Tables
     stated: Stated = field(default_factory=Stated)
+    conditions: Conditions = field(default_factory=Conditions)  # `observe` adds them, since a backend has only a part
     failed_inserts: tuple[ClickHouseError, ...] = ()
     problem: str = ""
     has_late_inserts: bool = False
@@ -86,7 +86,7 @@ class Observation:
     @property
     def can_change_servers(self) -> bool:
         """True if the load balancer can take the program to another replica."""
-        if not self.has_replicas or self.conditions.routing == "sticky" or self.history.no_failover:
+        if not self.has_replicas or self.conditions.balancer.routing == "sticky" or self.history.no_failover:
             return False
         has_moved = len({statement.replica for statement in self.history.statements}) > 1
         return has_moved or self.has_replicated_table or self.topology.configured.has_replicated_default

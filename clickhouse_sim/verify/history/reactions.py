@@ -116,7 +116,7 @@ class _Tracer:
                 self._steps[hit.statement].append(WAIT)
         self._ambiguous: set[Statement] = set()  # the faults that get no reaction
         self._presumed: set[Statement] = set()
-        self._has_threads = seen.conditions.is_concurrent
+        self._has_threads = seen.conditions.statements.is_concurrent
 
         # Where the program is. All statements without a place share the number 0.
         self._last_sent: dict[int, Statement] = {}  # by place, without 0
@@ -212,7 +212,7 @@ class _Tracer:
 
     def _open_failures(self) -> list[Statement]:
         """Return the unresolved faults, except for outwaited delays and for reads before the threads began."""
-        first_threaded = self._seen.conditions.first_threaded
+        first_threaded = self._seen.conditions.statements.first_threaded
         return [
             failed
             for place, failed in self._unresolved.items()

@@ -16,8 +16,9 @@ from clickhouse_sim.faults.catalog import Effect, Fault, Kind, can_fire
 from clickhouse_sim.faults.held_requests import lose_client
 from clickhouse_sim.sql.execute.request import Client
 from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.conditions import BackendConditions
 from clickhouse_sim.verify.history.places import Cursor, Places
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, Outage, Place, long_delay
+from clickhouse_sim.verify.history.schedule import Injection, Outage, Place, long_delay
 from clickhouse_sim.verify.history.statements import History, Hit, Statement, error_name
 from clickhouse_sim.verify.injection.balancer import Balancer, move_on
 from clickhouse_sim.verify.injection.lag import LagPolicy
@@ -71,7 +72,7 @@ class Firing(ABC):
     def __init__(
         self,
         options: Options,
-        conditions: Conditions,
+        conditions: BackendConditions,
         history: History,
         balancer: Balancer,
         policy: LagPolicy,
@@ -85,9 +86,9 @@ class Firing(ABC):
         self._policy = policy
         self._listener = listener
         self._cursor = Cursor(places) if places else None
-        self._unique = places.unique if places and not conditions.counts_inserts else set()
+        self._unique = places.unique if places and not conditions.firing.counts_inserts else set()
         # Threads may send their statements in another order in each run, so counting would miss some.
-        self._uncountable = self._unique if conditions.is_concurrent else set()
+        self._uncountable = self._unique if conditions.statements.is_concurrent else set()
         self.hits = history.hits
         self.clients: dict[Statement, Client] = {}  # of the running statements
         self.requests = LateRequests(conditions, options)
@@ -139,7 +140,7 @@ class Firing(ABC):
         self._shapes[statement.shape] += 1
         place = (0, statement.shape, self._shapes[statement.shape])
         self._arm_by_count(statement, lambda due: (due.position, due.shape, due.occurrence) == place)
-        if (due := self._conditions.late_reads.get(statement.number)) and due.shape == statement.shape:
+        if (due := self._conditions.late.late_reads.get(statement.number)) and due.shape == statement.shape:
             self._armed.setdefault(statement, due)
 
     async def before(self, statement: Statement) -> None:
@@ -238,7 +239,9 @@ class Firing(ABC):
         for due in filter(is_due, self._pending):
             is_first = not (self.hits or due.place in self._uncountable)
             is_first |= due.fault.changes_result and due.kind is Kind.INSERT  # the cursor knows only its blocks
-            is_retry = self.hits and self.hits[-1].injection.place == due.place and not self._conditions.is_probe
+            is_retry = (
+                self.hits and self.hits[-1].injection.place == due.place and not self._conditions.firing.is_probe
+            )
             if not due.is_recovery and (is_first or is_retry):
                 self._armed.setdefault(target, due)
 
@@ -337,7 +340,7 @@ class Firing(ABC):
     def _take_pending(self, injection: Injection, statement: Statement) -> bool:
         """Return True if the fault is still due, and then remove it from the pending ones."""
         place_in_start = (injection.place, statement.start)
-        if self._conditions.is_probe and place_in_start in self._probed:
+        if self._conditions.firing.is_probe and place_in_start in self._probed:
             # The program has retried instead of exiting, so this place gets no further probe.
             self._pending = [due for due in self._pending if due.place != injection.place]
         if injection not in self._pending:
@@ -358,15 +361,15 @@ class Firing(ABC):
     async def _move_balancer(self, hit: Hit, *, is_error: bool) -> None:
         """Let the load balancer react to a fault. At a request that still runs, it usually stays on its server."""
         fault, conditions, history = hit.injection.fault, self._conditions, self._history
-        if conditions.keeps_server and fault.is_at_commit:
+        if conditions.balancer.keeps_server and fault.is_at_commit:
             hit.next_server = self._balancer.primary
             return
-        stays = fault.outlasts_client and not (conditions.leaves_requests or fault.is_late_entry)
+        stays = fault.outlasts_client and not (conditions.balancer.leaves_requests or fault.is_late_entry)
         if not stays:
             self._spread_connections()
             if is_error and not fault.is_silent:
                 await self._fail_over(hit.statement)
-        elif conditions.fails_over and not history.could_fail_over:
+        elif conditions.balancer.fails_over and not history.could_fail_over:
             has_others = len(self._balancer.topology.servers) > 1
             history.could_fail_over = has_others and await self._can_leave(hit.statement)
         hit.next_server = self._balancer.primary
@@ -374,7 +377,7 @@ class Firing(ABC):
     def _is_first_kill_of_threads(self, fault: Fault) -> bool:
         """Return True if the run's first fault ends a program whose other threads could get further before that."""
         is_first = len(self.hits) == 1
-        return is_first and fault.ends_program and not fault.hits_source and self._conditions.is_concurrent
+        return is_first and fault.ends_program and not fault.hits_source and self._conditions.statements.is_concurrent
 
     async def _begin_hang(self, hit: Hit, server: str) -> None:
         now, seconds = time.monotonic(), self._options.hang_seconds
@@ -390,7 +393,7 @@ class Firing(ABC):
             has_waited = await self._delay(hit.statement)
         if has_waited:
             self._skip_outwaited(hit.injection)
-            if self._conditions.leaves_requests:
+            if self._conditions.balancer.leaves_requests:
                 self._balancer.primary = earlier_primary  # the program has seen no error
 
     def _begin_outage(self, fault: Fault, table: str) -> None:
@@ -404,23 +407,24 @@ class Firing(ABC):
         if fault.outlasts_client or fault.is_silent or fault.ends_program or fault.changes_result:
             return False
         is_acknowledged = hit.attempt and (hit.attempt.is_unconfirmed or hit.attempt.is_queued)
-        return bool(client and not is_acknowledged and not self._conditions.is_concurrent and client.has_left())
+        is_concurrent = self._conditions.statements.is_concurrent
+        return bool(client and not is_acknowledged and not is_concurrent and client.has_left())
 
     async def _await_next_second(self, hit: Hit) -> None:
         """Let the program's reaction to a fault meet another timestamp than all its writes."""
         conditions, history, waiting = self._conditions, self._history, hit.statement
         is_sent_later = hit.attempt and hit.attempt.is_queued and waiting.ended is not None
-        if not conditions.next_second or is_sent_later or not (seconds := history.rest_of_second()):
+        if not conditions.clock.next_second or is_sent_later or not (seconds := history.rest_of_second()):
             return
-        if not conditions.always_waits and (
-            hit.is_without_effect or hit.injection.position in conditions.fixed_tokens
+        if not conditions.clock.always_waits and (
+            hit.is_without_effect or hit.injection.position in conditions.clock.fixed_tokens
         ):
             history.skipped_waits.append(hit)
             return
         await asyncio.sleep(seconds)
         # In a sweep of pauses, it is the signal of the previous one that ends a request.
         if not hit.injection.seconds and (client := self.clients.get(waiting)):
-            later = [] if conditions.is_concurrent else history.statements[waiting.number :]
+            later = [] if conditions.statements.is_concurrent else history.statements[waiting.number :]
             history.has_left_early |= client.has_left() or any(retry.repeats(waiting) for retry in later)
 
     async def _let_others_overtake(self) -> None:
@@ -440,9 +444,9 @@ class Firing(ABC):
             self._pending = [due for due in self._pending if due not in between]
 
     async def _fail_over(self, statement: Statement) -> None:
-        is_balanced = self._conditions.fails_over and statement.replica == self._balancer.primary
+        is_balanced = self._conditions.balancer.fails_over and statement.replica == self._balancer.primary
         if is_balanced and await self._can_leave(statement):
-            move_on(self._balancer, self._conditions.routing)
+            move_on(self._balancer, self._conditions.balancer.routing)
 
     async def _can_leave(self, statement: Statement) -> bool:
         if reason := await self._why_single_server(statement.replica):
@@ -513,7 +517,7 @@ class Firing(ABC):
 
     def _would_only_exit(self, statement: Statement, fault: Fault) -> bool:
         """Return True if this would be the first error of a restart, and has ended an earlier start."""
-        if not (self._conditions.trusts_record and (fault.name, statement.shape) in self._history.fatal):
+        if not (self._conditions.firing.trusts_record and (fault.name, statement.shape) in self._history.fatal):
             return False
         return not any(other.fault for other in self._history.statements if other.start == statement.start)
 
@@ -536,7 +540,9 @@ class Firing(ABC):
         if not any(table["engine"].startswith(on_each_server) for table in tables[replica]):
             return "no table is replicated"
         for table in tables[replica]:
-            is_needed = table["name"] not in self._conditions.only_created and not table["name"].startswith(".inner")
+            is_needed = table["name"] not in self._conditions.statements.only_created and not table[
+                "name"
+            ].startswith(".inner")
             if is_needed and any(table not in others for others in tables.values()):
                 return f"it uses {table['database']}.{table['name']}, which not all servers have"
         return ""

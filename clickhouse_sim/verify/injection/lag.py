@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from clickhouse_sim.verify.history.schedule import Outage, Staleness
+from clickhouse_sim.verify.history.conditions import Staleness
+from clickhouse_sim.verify.history.schedule import Outage
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
 from replica.api.commands import AlterTable

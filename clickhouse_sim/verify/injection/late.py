@@ -11,7 +11,8 @@ from dataclasses import dataclass, field, replace
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.faults.held_requests import await_release, lose_client
 from clickhouse_sim.sql.execute.request import Client
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, delay_of
+from clickhouse_sim.verify.history.conditions import BackendConditions
+from clickhouse_sim.verify.history.schedule import Injection, delay_of
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
 
@@ -44,7 +45,7 @@ class LateRequests:
     One with ON CLUSTER waits in the DDL queue, so only statements without that clause overtake it.
     """
 
-    def __init__(self, conditions: Conditions, options: Options) -> None:
+    def __init__(self, conditions: BackendConditions, options: Options) -> None:
         self._conditions = conditions
         self._options = options
         self._is_over = False
@@ -53,8 +54,8 @@ class LateRequests:
     def add(self, statement: Statement, client: Client, cell: Injection) -> None:
         """Follow the program's reaction to a request that is about to be held."""
         if not cell.fault.waits_for_exit:
-            is_executed = cell.fault.is_late and not self._conditions.drops_requests
-            last_overtaker = self._conditions.ends_after.get(cell.place)
+            is_executed = cell.fault.is_late and not self._conditions.late.drops_requests
+            last_overtaker = self._conditions.late.ends_after.get(cell.place)
             is_entry = cell.fault.is_late_entry
             is_queued = cell.fault.ends_query and not is_entry
             self._held[statement] = _Held(statement, client, is_executed, is_queued, is_entry, last_overtaker)
@@ -108,7 +109,7 @@ class LateRequests:
                 continue
             if kill.facts.kills_without_waiting or self._held[statement].is_in_ddl_queue:  # KILL removes no task
                 return True
-            if self._conditions.kills_requests:
+            if self._conditions.late.kills_requests:
                 self._held[statement].is_released = True
                 await self.execute_released()
                 return True
@@ -133,7 +134,7 @@ class LateRequests:
                 held.is_released |= statement.usual_number in (0, first.usual_number)  # else it is another batch
                 continue
             # Another thread may poll for something else.
-            if is_look or statement.refusal or not self._conditions.is_concurrent:
+            if is_look or statement.refusal or not self._conditions.statements.is_concurrent:
                 held.polls[statement.sql] += 1
                 held.is_released |= held.polls[statement.sql] >= self._options.outage_attempts
             if held.is_late and not (is_look or statement.refusal):

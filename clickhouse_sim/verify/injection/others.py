@@ -12,7 +12,8 @@ from collections.abc import Sequence
 
 from clickhouse_sim.faults.catalog import Effect, Kind
 from clickhouse_sim.sql.execute.request import Client
-from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.conditions import BackendConditions
+from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.history.statements import History, Hit, Sender, Statement
 from clickhouse_sim.verify.injection.balancer import Balancer
 from clickhouse_sim.verify.injection.lag import BLOCKED_SECONDS, LagPolicy
@@ -56,7 +57,7 @@ class OtherClient:
 
 
 def other_client(
-    conditions: Conditions, history: History, balancer: Balancer, policy: LagPolicy, listener: Listener
+    conditions: BackendConditions, history: History, balancer: Balancer, policy: LagPolicy, listener: Listener
 ) -> OtherClient:
     if not (cell := conditions.other_client):
         return OtherClient()
@@ -68,7 +69,7 @@ def other_client(
 class _AtPlace(OtherClient):
     """Finds the statement of the cell by counting those of its shape."""
 
-    def __init__(self, cell: Injection, conditions: Conditions, history: History, listener: Listener) -> None:
+    def __init__(self, cell: Injection, conditions: BackendConditions, history: History, listener: Listener) -> None:
         self._cell = cell
         self._conditions = conditions
         self._history = history
@@ -100,7 +101,7 @@ class _LiveWriter(_AtPlace):
     def __init__(
         self,
         cell: Injection,
-        conditions: Conditions,
+        conditions: BackendConditions,
         history: History,
         listener: Listener,
         balancer: Balancer,
@@ -109,7 +110,7 @@ class _LiveWriter(_AtPlace):
         super().__init__(cell, conditions, history, listener)
         self._balancer = balancer
         self._policy = policy
-        self._rows = conditions.live[cell.table].only(conditions.live_row)
+        self._rows = conditions.others.live[cell.table].only(conditions.others.live_row)
         self._response: asyncio.Future[str] | None = None
         self._is_held, self._may_commit = asyncio.Event(), asyncio.Event()
         self._is_killed = False
@@ -118,19 +119,19 @@ class _LiveWriter(_AtPlace):
         if sql == self._rows.statement:
             return Sender.WRITER
         if not self._stays_open():
-            await self._continue(is_due=bool(self._place) or self._conditions.inserts_first)
+            await self._continue(is_due=bool(self._place) or self._conditions.others.inserts_first)
         return Sender.PROGRAM
 
     def _stays_open(self) -> bool:
         """Return True if the insert is in flight, and the statement that it commits after is yet to arrive."""
-        if not (self._response and not self._response.done() and self._conditions.commits_after):
+        if not (self._response and not self._response.done() and self._conditions.others.commits_after):
             return False
-        shape, occurrence = self._conditions.commits_after
+        shape, occurrence = self._conditions.others.commits_after
         return sum(statement.shape == shape for statement in self._history.statements) < occurrence
 
     async def starting(self, statement: Statement) -> None:
         """A backend that cannot hold the insert finishes it first. That is the same unless the statement reads."""
-        if statement is self._place and self._conditions.in_flight:
+        if statement is self._place and self._conditions.others.in_flight:
             self._fire()
             self.holds_insert = True
             response = self._send()
@@ -151,7 +152,7 @@ class _LiveWriter(_AtPlace):
         if all(insert.query_id != query_id for insert in inserts):
             return False
         if not statement.facts.kills_without_waiting:
-            self._is_killed = not self._conditions.kills_requests
+            self._is_killed = not self._conditions.late.kills_requests
             await self.land()
             self._is_killed = False
             self._history.live_error = self._history.live_error or "Query was cancelled after its commit"
@@ -180,7 +181,7 @@ class _LiveWriter(_AtPlace):
     def _send(self) -> asyncio.Future[str]:
         topology = self._balancer.topology
         server = self._place.replica if self._place else self._balancer.primary
-        if self._conditions.on_other_replica:
+        if self._conditions.others.on_other_replica:
             replicas = next(shard.replicas for shard in topology.shards if server in shard.replicas)
             server = replicas[replicas.index(server) - 1]  # the load balancer would reach that one last
             self._policy.begin()
@@ -194,7 +195,7 @@ class _SecondCopy(_AtPlace):
 
     async def arriving(self, sql: str, client: Client) -> Sender:
         if self._has_fired:
-            is_alone = self._is_holding and not self._conditions.is_concurrent
+            is_alone = self._is_holding and not self._conditions.statements.is_concurrent
             is_second = is_alone or self._listener.second_copy.has_address(client.address)
             return Sender.SECOND_COPY if is_second else Sender.FIRST_COPY
         if self._place:

@@ -80,7 +80,7 @@ def _must_be_synchronous(seen: Observation, attempt: Attempt, *, has_older_setti
     is_requested = attempt.options.async_insert_deduplicate and attempt.options.insert_deduplicate
     if is_requested and attempt.is_flushed_as_one:
         return True
-    has_company = seen.conditions.is_concurrent or attempt.is_unconfirmed or len(attempt.flushed_with) > 1
+    has_company = seen.conditions.statements.is_concurrent or attempt.is_unconfirmed or len(attempt.flushed_with) > 1
     return bool(attempt.routes) and has_company  # a Distributed table passes on a whole flush as one block
 
 

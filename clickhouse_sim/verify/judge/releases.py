@@ -26,8 +26,8 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.scope import VARYING_FUNCTION
 from clickhouse_sim.verify.history.statements import History, Sender, Statement
 from clickhouse_sim.verify.judge.gaps.clock_values import ClockValues
@@ -88,16 +88,16 @@ class EarlierReleases:
 
     def conditions(self, seen: Observation, reliances: Collection[Reliance]) -> Conditions:
         """Return the conditions that test the reliances of a right run with the oldest defaults."""
-        conditions = replace(seen.conditions, release=OLDEST)
+        conditions = replace(seen.conditions, servers=replace(seen.conditions.servers, release=OLDEST))
         if all(reliance.behavior == _LATE_ERROR for reliance in reliances):  # the other faults would only take time
             late_errors = tuple(cell for cell in conditions.schedule if cell.fault.needs_sent_status)
             conditions = replace(conditions, schedule=late_errors)
         if self.hashed_defaults:
-            conditions = replace(conditions, next_second=True)
-        if conditions.has_service:  # any run may have to wait for a lease
+            conditions = replace(conditions, clock=replace(conditions.clock, next_second=True))
+        if conditions.source.has_service:  # any run may have to wait for a lease
             return conditions
         timeout = _TIMEOUT_FACTOR * seen.exit.seconds + _TIMEOUT_MARGIN
-        return replace(conditions, timeout=min(timeout, self.options.timeout))
+        return replace(conditions, process=replace(conditions.process, timeout=min(timeout, self.options.timeout)))
 
     def gap(self, right: Observation, earlier: Observation, judgement: Judgement) -> Cause | None:
         """Return the gap unless the `earlier` run, which repeats a `right` one, is right too."""
@@ -174,13 +174,15 @@ class EarlierReleases:
             if fills_table and statement.error:
                 has_rows = any(attempt.stored() for attempt in statement.attempts)
                 yield Reliance("failed CREATE", statement.shape, (has_rows, _may_be_repaired(history, statement)))
-            if fills_table and conditions.in_flight and _has_command(statement, CreateView):
-                timing = (conditions.schedule, conditions.commits_after, conditions.on_other_replica)
+            if fills_table and conditions.others.in_flight and _has_command(statement, CreateView):
+                timing = (conditions.schedule, conditions.others.commits_after, conditions.others.on_other_replica)
                 yield Reliance("POPULATE", statement.shape, timing)
             if statement.refusal and _has_command(statement, ReplacePartition):
                 yield Reliance("refused REPLACE", statement.shape, _may_be_repaired(history, statement))
             if statement.is_insert and statement.reads and self.clean.tables.distributed:
-                yield Reliance("copy between shards", statement.shape, (bool(statement.fault), conditions.staleness))
+                yield Reliance(
+                    "copy between shards", statement.shape, (bool(statement.fault), conditions.lag.staleness)
+                )
 
 
 def unusable(problem: BadOptions) -> Cause:

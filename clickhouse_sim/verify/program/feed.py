@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.program.launch.program import Program
@@ -24,8 +24,8 @@ class Feed:
         self._history = history
         self._program = program
         self._redelivery: Redelivery | None = None
-        if conditions.usual_rows:
-            self._redelivery = Redelivery(options, conditions, history, conditions.usual_rows)
+        if conditions.source.usual_rows:
+            self._redelivery = Redelivery(options, conditions.source, history, conditions.source.usual_rows)
         self.has_more = bool(options.more_input)
         self._added_at = -math.inf
         self._has_second_start = bool(options.more_input) and not options.is_daemon
@@ -47,7 +47,7 @@ class Feed:
         """New input matters most after the last batch of the first part, which may be short. A sweep waits for it."""
         fired = {hit.injection for hit in list(self._history.hits)}.difference(self._history.missed)
         return any(
-            cell not in fired and 0 < cell.statement <= self._conditions.first_part
+            cell not in fired and 0 < cell.statement <= self._conditions.statements.first_part
             for cell in self._conditions.schedule
         )
 
@@ -90,7 +90,7 @@ class Feed:
         return max(times)
 
     def usual_pause(self) -> float | None:
-        return self._conditions.longest_pause if self.missing_rows() else None
+        return self._conditions.source.longest_pause if self.missing_rows() else None
 
     def is_awaited(self) -> bool:
         if time.monotonic() >= self.deadline():

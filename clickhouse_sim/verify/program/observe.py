@@ -10,10 +10,11 @@ from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.live_rows import LiveRows
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.places import Places
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, long_delay, long_outage_seconds
+from clickhouse_sim.verify.history.schedule import Injection, long_delay, long_outage_seconds
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.injection.live_writer import LiveWriter
@@ -59,11 +60,12 @@ def observe(
     launcher: Launcher = PLAIN,
 ) -> Observation:
     """Raises BadOptions if the schema, the setup or the command cannot run. See `Backend` and `Program`."""
-    if conditions.has_cold_restarts:
+    if conditions.process.has_cold_restarts:
         launcher = replace(launcher, has_cold_restarts=True, saved_seconds=0.0)
     if (cell := conditions.other_client) and cell.fault.effect is Effect.SECOND_COPY:
         launcher = launcher.cold()  # a warm start does not show to which copy it belongs
-    return backend.finish(_Supervisor(backend, options, conditions, places, check, launcher).run(), first)
+    exit = _Supervisor(backend, options, conditions, places, check, launcher).run()
+    return replace(backend.finish(exit, first), conditions=conditions)
 
 
 class _Supervisor:
@@ -84,19 +86,20 @@ class _Supervisor:
         self._long_seconds = max(long_delay(options), long_outage_seconds(options))
         self._restart = options.restart
         self._has_faults = bool(conditions.schedule)
-        self._start_phase = conditions.start_phase
+        self._start_phase = conditions.clock.start_phase
         # Only a supervisor can start the program again within the same second.
-        self._next_second = conditions.next_second or not (self._start_phase is None or options.restart)
+        self._next_second = conditions.clock.next_second or not (self._start_phase is None or options.restart)
         self._faulted = self._futile = self._writes = 0
         self._last_write: Statement | None = None
         self._history = history = backend.reset(conditions, places, self)
         environment = backend.environment()
-        self._writer, self._sampled, self._copies = LiveWriter(environment), conditions.sampled, conditions.copies
+        self._writer = LiveWriter(environment)
+        self._sampled, self._copies = conditions.others.sampled, conditions.others.copies
         commands = [
             options.command,
             ("/bin/sh", "-c", options.second_copy) if options.second_copy else options.command,
         ]
-        if conditions.copies[:1] == (2,):
+        if conditions.others.copies[:1] == (2,):
             commands.reverse()
         self._program = program = Program(
             commands[0],
@@ -123,7 +126,7 @@ class _Supervisor:
         )
         program.route, program.should_continue = self._relay.route, feed.needs_start
         program.should_stop = stop_condition(
-            options, backend, history.statements, feed, conditions.backoff, conditions.lingers
+            options, backend, history.statements, feed, conditions.process.backoff, conditions.process.lingers
         )
 
     def run(self) -> Exit:

@@ -12,7 +12,7 @@ import time
 from collections import Counter
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.conditions import SourceConditions
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.history.usual_rows import UsualRows
 from clickhouse_sim.verify.options import Options
@@ -26,9 +26,9 @@ _MARGIN_SECONDS = 10.0
 class Redelivery:
     """Follows one run with faults."""
 
-    def __init__(self, options: Options, conditions: Conditions, history: History, usual: UsualRows) -> None:
+    def __init__(self, options: Options, source: SourceConditions, history: History, usual: UsualRows) -> None:
         self._options = options
-        self._conditions = conditions
+        self._source = source
         self._history = history
         self._usual = usual
         self._missing = Counter(usual.rows)
@@ -68,12 +68,12 @@ class Redelivery:
         if not options.is_daemon:
             return options.redelivery or 0.0
         seconds = 0.0
-        if self._conditions.has_service and not options.redelivery:
+        if self._source.has_service and not options.redelivery:
             seconds = WAIT_SECONDS
         if self._may_be_backing_off():
             seconds = max(seconds, longest_backoff(options))
-        if not self._conditions.awaits_source:
-            late_rows = self._conditions.late_rows
+        if not self._source.awaits_source:
+            late_rows = self._source.late_rows
             seconds = min(seconds, _MARGIN_SECONDS + 2 * late_rows) if late_rows else 0.0
         return max(seconds, options.redelivery or 0.0)
 
@@ -96,7 +96,7 @@ class Redelivery:
         If those acknowledge one message each, the rest of the batch returns after a lease, and no block id stops it.
         A whole batch that returns needs no wait of its own, since the faults at its insert try that.
         """
-        if not self._conditions.keeps_copies or self._stored > self._usual.rows.total():
+        if not self._source.keeps_copies or self._stored > self._usual.rows.total():
             return False
         inserts = [statement.number for statement in list(self._history.statements) if statement.has_rows]
         for hit in list(self._history.traffic.hits):

@@ -9,9 +9,19 @@ from functools import partial
 from itertools import pairwise
 
 from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.history.conditions import (
+    BalancerConditions,
+    ClockConditions,
+    Conditions,
+    LagConditions,
+    ProcessConditions,
+    ServerConditions,
+    SourceConditions,
+    StatementConditions,
+)
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.places import Places
-from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.history.scope import CURRENT_TIME
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.history.usual_rows import UsualRows
@@ -97,25 +107,30 @@ class Baseline:
         if (has_service and options.is_daemon) or options.driver or options.redelivery:
             usual_rows = UsualRows.of(first.history.statements, second.history.statements)
         self._conditions = Conditions(
-            reads_definitions=any(statement.changes_definitions for statement in first.history.statements),
-            routing=options.routing,
-            next_second=self.waits_for_clock,
-            fixed_tokens=traits.fixed_tokens,
-            flushes_at_once=not options.is_daemon and all(map(is_sequential, (first, second))),
-            is_concurrent=traits.is_concurrent,
-            first_threaded=self.places.threaded.start,
-            vocabulary=first.history.vocabulary,
-            only_created=first.history.only_created(),
-            usual_keys=first.sharding_keys & second.sharding_keys,
-            preloaded=_reloaded_on_one_server(first),
-            first_part=first.history.first_part,
-            usual_rows=usual_rows,
-            longest_pause=max(map(_longest_pause, (first, second))),
-            has_service=has_service,
-            has_driver=bool(options.driver),
-            has_lease=bool(options.redelivery),
-            keeps_copies=has_service and _keeps_copies(self.clean),
-            is_refilled=bool(options.setup),
+            statements=StatementConditions(
+                reads_definitions=any(statement.changes_definitions for statement in first.history.statements),
+                is_concurrent=traits.is_concurrent,
+                first_threaded=self.places.threaded.start,
+                vocabulary=first.history.vocabulary,
+                only_created=first.history.only_created(),
+                usual_keys=first.sharding_keys & second.sharding_keys,
+                first_part=first.history.first_part,
+            ),
+            balancer=BalancerConditions(routing=options.routing),
+            clock=ClockConditions(next_second=self.waits_for_clock, fixed_tokens=traits.fixed_tokens),
+            servers=ServerConditions(
+                flushes_at_once=not options.is_daemon and all(map(is_sequential, (first, second)))
+            ),
+            lag=LagConditions(preloaded=_reloaded_on_one_server(first)),
+            source=SourceConditions(
+                usual_rows=usual_rows,
+                longest_pause=max(map(_longest_pause, (first, second))),
+                has_service=has_service,
+                has_driver=bool(options.driver),
+                has_lease=bool(options.redelivery),
+                keeps_copies=has_service and _keeps_copies(self.clean),
+                is_refilled=bool(options.setup),
+            ),
         )
         self.live_tables = live_tables(options, first)
         self._serial = SerialRuns(options, self.clean, self._conditions, self.keys)
@@ -137,7 +152,9 @@ class Baseline:
             return CLIENT_TIMEOUT, repetition  # one that the server did not notice
         judgement = judge_rows(self.clean, self._deduplication(backend, launcher) if repetition.passed else None)
         if repetition.passed and judgement.passed and self.clean.exit.stopped_at:
-            longer = self.observe(backend, launcher, Conditions(lingers=True, vocabulary=self._conditions.vocabulary))
+            statements = StatementConditions(vocabulary=self._conditions.statements.vocabulary)
+            lingering = Conditions(process=ProcessConditions(lingers=True), statements=statements)
+            longer = self.observe(backend, launcher, lingering)
             repetition = judge_lingering(self.clean, longer, self.keys)
             self._later_statements = later_statements(self.clean, longer)
         return judgement, judge_stated(self.again) if repetition.passed else repetition
@@ -156,7 +173,8 @@ class Baseline:
             judge = judge_removals
         else:
             return PASSED
-        return judge(self.clean, self.observe(backend, launcher, Conditions(deduplicates=False)), self.keys)
+        conditions = Conditions(servers=ServerConditions(deduplicates=False))
+        return judge(self.clean, self.observe(backend, launcher, conditions), self.keys)
 
     def observe(self, backend: Backend, launcher: Launcher, conditions: Conditions) -> Observation:
         return self.work.counted(self._observe(backend, launcher, conditions, lambda: None))
@@ -164,9 +182,9 @@ class Baseline:
     def _observe(
         self, backend: Backend, launcher: Launcher, conditions: Conditions, check: Callable[[], None]
     ) -> Observation:
-        options = replace(self._options, timeout=conditions.timeout or self._options.timeout)
+        options = replace(self._options, timeout=conditions.process.timeout or self._options.timeout)
         seen = observe(backend, options, conditions, self.clean.stated, self.places, check, launcher)
-        if conditions.release:
+        if conditions.servers.release:
             usual = (self._raw[0].definitions, self.clean.history.initial)
             definitions = as_in_current_release(seen.tables.definitions, *usual)
             seen = replace(seen, tables=replace(seen.tables, definitions=definitions))
@@ -203,7 +221,11 @@ class Baseline:
         known = Knowledge(
             self.clean, self.traits, backoff, patience, clock_values=self._clock_values, releases=self._releases
         )
-        conditions = replace(self._conditions, trusts_record=trusts_record, live=self._serial.live)
+        conditions = replace(
+            self._conditions,
+            firing=replace(self._conditions.firing, trusts_record=trusts_record),
+            others=replace(self._conditions.others, live=self._serial.live),
+        )
         judge_serially = partial(self._serial.judge, observe=lambda serial: run(serial, None))
         return Experiment(run, conditions, known, self._given, self.keys, judge_serially=judge_serially)
 

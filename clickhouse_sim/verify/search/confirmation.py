@@ -25,7 +25,9 @@ def confirming_servers(options: Options, cells: Schedule, judgement: Judgement, 
     if needs_move and options.routing == "round-robin" and not all(statement.is_http for statement in statements):
         return ()  # the proxy routes native connections, not their queries
     has_distributed_ddl = any(statement.is_distributed_ddl for statement in statements)
-    needs_two = needs_move or judgement.is_due_to_lag or has_distributed_ddl or seen.conditions.on_other_replica
+    needs_two = (
+        needs_move or judgement.is_due_to_lag or has_distributed_ddl or seen.conditions.others.on_other_replica
+    )
     count = 2 if needs_two and len(seen.topology.servers) != 1 else 1
     urls = tuple(f"http://localhost:{port}" for port in _PORTS if port != options.port)
     return urls[:count]
@@ -43,8 +45,8 @@ def _can_inject(cells: Schedule, judgement: Judgement, seen: Observation) -> boo
     if any(cell.fault.needs_model for cell in cells):
         return False
     conditions = seen.conditions
-    spans_copy = conditions.in_flight and seen.hits[0].statement.is_copy
-    if spans_copy or conditions.commits_after or conditions.within_swap:
+    spans_copy = conditions.others.in_flight and seen.hits[0].statement.is_copy
+    if spans_copy or conditions.others.commits_after or conditions.others.within_swap:
         return False  # the proxy cannot hold the insert open
     if any(hit.attempt and not hit.statement.is_insert for hit in seen.hits):
         return False  # a CREATE failed between its two steps
@@ -52,7 +54,7 @@ def _can_inject(cells: Schedule, judgement: Judgement, seen: Observation) -> boo
         return False
     if any(attempt.is_flushed_as_one and len(attempt.flushed_with) > 1 for attempt in seen.attempts):
         return False  # the proxy does not control which inserts share a flush
-    if judgement.is_due_to_order or seen.conditions.mutated_part:
+    if judgement.is_due_to_order or seen.conditions.lag.mutated_part:
         return False
     return not (judgement.is_due_to_lag and _needs_fine_lag(seen.history.statements))
 

@@ -6,8 +6,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.history.conditions import Conditions, Staleness
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, Schedule, Staleness
+from clickhouse_sim.verify.history.schedule import Injection, Schedule
 from clickhouse_sim.verify.judge.gaps.limits import ended_lag
 from clickhouse_sim.verify.judge.judgement import NOT_FIRED, Judgement, inconclusive, judge_fault
 from clickhouse_sim.verify.judge.releases import EarlierReleases, unusable
@@ -86,22 +87,28 @@ class Experiment:
 
     def _outcome(self, schedule: Schedule, *, is_probe: bool) -> Outcome:
         staleness = Staleness.ALL_WRITES if any(cell.is_lag for cell in schedule) else Staleness.LAST_WRITE
-        conditions = replace(self.conditions, schedule=schedule, staleness=staleness)
+        conditions = replace(
+            self.conditions, schedule=schedule, lag=replace(self.conditions.lag, staleness=staleness)
+        )
         # A lost response shows once what the clock does to a retry. A restart or a timeout is not a plain retry.
         faults = {cell.fault for cell in schedule}
         if any(
             fault.name == "lost-response" or fault.ends_program or fault.effect is Effect.DELAY for fault in faults
         ):
-            conditions = replace(conditions, fixed_tokens=frozenset())
+            conditions = replace(conditions, clock=replace(conditions.clock, fixed_tokens=frozenset()))
         if conditions.is_long:  # it is too long to repeat for lack of a wait
-            conditions = replace(conditions, always_waits=True, backoff=self.known.longest_backoff)
+            conditions = replace(
+                conditions,
+                clock=replace(conditions.clock, always_waits=True),
+                process=replace(conditions.process, backoff=self.known.longest_backoff),
+            )
         if all(fault.adds_client for fault in faults):  # nothing fails, so the other variants have no reason
             return self._search(conditions, up_to(OTHERS))
         if not is_probe:
             return self._search_until_fired(conditions)
-        return self._search(
-            replace(conditions, is_probe=True, next_second=self.known.traits.sends_vary), up_to(DAEMON)
-        )
+        firing = replace(conditions.firing, is_probe=True)
+        clock = replace(conditions.clock, next_second=self.known.traits.sends_vary)
+        return self._search(replace(conditions, firing=firing, clock=clock), up_to(DAEMON))
 
     def _search_until_fired(self, conditions: Conditions) -> Outcome:
         """Search, and if the batch of the first fault has not occurred, let it hit the insert with the same number.
@@ -114,7 +121,8 @@ class Experiment:
             seen, judgement = outcome
             if judgement.gap != NOT_FIRED.gap or not _lacks_batch(seen, conditions.schedule[0]):
                 break
-            counted = self._search(replace(conditions, counts_inserts=True), VARIANTS)
+            firing = replace(conditions.firing, counts_inserts=True)
+            counted = self._search(replace(conditions, firing=firing), VARIANTS)
             if counted[1].is_wrong or _has_hit_same_loop(counted[0]):
                 outcome = counted
         return outcome
@@ -156,9 +164,12 @@ class Experiment:
         patience = self.known.patience
         conditions = replace(
             conditions,
-            always_waits=conditions.always_waits or patience.always_waits,
-            lingers=conditions.lingers or patience.lingers,
-            backoff=max(conditions.backoff, patience.backoff),
+            clock=replace(conditions.clock, always_waits=conditions.clock.always_waits or patience.always_waits),
+            process=replace(
+                conditions.process,
+                lingers=conditions.process.lingers or patience.lingers,
+                backoff=max(conditions.process.backoff, patience.backoff),
+            ),
         )
         conditions = redelivery.with_wait(conditions, patience.merged(self.known.of_others()))
         try:

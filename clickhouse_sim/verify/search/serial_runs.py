@@ -8,9 +8,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.live_rows import LiveRows
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.history.scope import VARYING_FUNCTION
 from clickhouse_sim.verify.history.statements import Sender
 from clickhouse_sim.verify.history.tables import Tables
@@ -126,7 +127,7 @@ class SerialRuns:
         if cell.fault.effect is Effect.SECOND_COPY:
             serial = [*self._alone(seen, cell, observe), *self._in_a_row(cell, observe)]
         else:
-            serial = self._around(cell, seen.conditions.live_row, observe)
+            serial = self._around(cell, seen.conditions.others.live_row, observe)
             if _follows_program(seen):
                 serial = serial[-1:]
         return judge_serially(seen, serial, self._keys)
@@ -158,8 +159,10 @@ class SerialRuns:
         placeless = Injection(cell.fault, table=cell.table)
         rows = self.live[cell.table].only(row).rows if cell.table else ()
         if (key := (placeless, rows, inserts_first, copies)) not in self._runs:
-            conditions = replace(self._usual, schedule=(placeless,), live=dict(self.live), live_row=row)
-            self._runs[key] = observe(replace(conditions, inserts_first=inserts_first, copies=copies))
+            others = replace(
+                self._usual.others, live=dict(self.live), live_row=row, inserts_first=inserts_first, copies=copies
+            )
+            self._runs[key] = observe(replace(self._usual, schedule=(placeless,), others=others))
         return self._runs[key]
 
     def _has_varying_function(self) -> bool:
@@ -184,7 +187,7 @@ def _follows_program(seen: Observation) -> bool:
     """Return True if the insert began after the program's last statement, so that only the new effect is right."""
     senders = [statement.sender for statement in seen.history.statements]
     is_last = Sender.WRITER in senders and Sender.PROGRAM not in senders[senders.index(Sender.WRITER) :]
-    return is_last and not seen.conditions.in_flight
+    return is_last and not seen.conditions.others.in_flight
 
 
 def _was_refused(seen: Observation, copy: Sender, status: int | None) -> bool:

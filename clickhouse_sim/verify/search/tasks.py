@@ -190,7 +190,7 @@ class Worker:
         """
         traits, history = self._experiment.known.traits, seen.history
         repeated = history.repeated
-        if seen.conditions.trusts_record and traits.has_nothing_to_repair(seen):
+        if seen.conditions.firing.trusts_record and traits.has_nothing_to_repair(seen):
             repeated = []
         elif is_probe and not traits.only_resends(seen):
             return []  # its variants have not run
@@ -211,7 +211,7 @@ class Worker:
         cells = {hit.injection for hit in seen.hits}
         if len(cells) == 1:
             result.entangled -= cells
-        elif not seen.conditions.is_probe and (history.can_notice_lag() or resumes_from_read):
+        elif not seen.conditions.firing.is_probe and (history.can_notice_lag() or resumes_from_read):
             result.entangled |= cells
 
     def _exits(self, seen: Observation, judgement: Judgement, fired: Schedule) -> tuple[Schedule, Schedule]:
@@ -243,13 +243,13 @@ class Worker:
         result.services |= traffic.services
         result.faulted_services.update(hit.service for hit in traffic.hits)
         result.answering_services.update(hit.service for hit in traffic.hits if hit.injection.fault.status)
-        is_up_to_source = seen.conditions.usual_rows and seen.exit.restarts  # the cause names --redelivery
+        is_up_to_source = seen.conditions.source.usual_rows and seen.exit.restarts  # the cause names --redelivery
         if seen.exit.stopped_at and judgement.verdict is Verdict.LOST and not is_up_to_source:
             result.notes.append(
                 "Rows count as lost if they are missing when verify stops the daemon. If it was only pausing, set "
                 "--linger above its longest interval plus any pause after an error."
             )
-        if judgement.is_wrong and seen.conditions.is_concurrent:
+        if judgement.is_wrong and seen.conditions.statements.is_concurrent:
             result.notes.append(
                 "The program sends statements concurrently, so a Repeat command can pass by chance. Check a fix "
                 "with a whole verification."
@@ -296,7 +296,7 @@ def run_entry(
     run = Run(fault, position, judgement.verdict, repeat, cause, tuple(judgement.differences), statement=statement)
     run = replace(run, schedule=schedule, places=len(cells), gap=judgement.gap)
     if cells and cells[0].fault.adds_client:
-        run = replace(run, moment="during" if seen and seen.conditions.in_flight else "after")
+        run = replace(run, moment="during" if seen and seen.conditions.others.in_flight else "after")
     elif cells and cells[0].turn and not cells[0].turn.after:
         run = replace(run, moment="before")
     if seen is None:

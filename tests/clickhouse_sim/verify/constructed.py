@@ -64,12 +64,12 @@ class Session:
     """One run. Its methods raise ClickHouseError, and `files` survive a restart. A program may set `times_out`."""
 
     def __init__(self, options, conditions, places):
-        self.times_out, self._deduplicates = False, conditions.deduplicates
-        self.history, self.files = History(conditions.vocabulary), {}
+        self.times_out, self._deduplicates = False, conditions.servers.deduplicates
+        self.history, self.files = History(conditions.statements.vocabulary), {}
         self.rows, self._ids, self._requests, self._is_killed = {}, set(), [], False
         balancer = SimpleNamespace(primary="r1", topology=TOPOLOGY, running=["r1"])
         self._faults = _Firing(
-            options, conditions, self.history, balancer, LagPolicy(conditions.staleness, options), places, self
+            options, conditions, self.history, balancer, LagPolicy(conditions.lag.staleness, options), places, self
         )
 
     def on_fault(self, injection):
@@ -210,7 +210,7 @@ def verified(monkeypatch, program, **options):
         session = Session(options, conditions, places)
         exit = asyncio.run(session.run(program, options.restart))
         contents = {f"default.{table}": _contents(table, rows) for table, rows in session.rows.items()}
-        seen = Observation(conditions, TOPOLOGY, session.history, exit, Tables(contents, {}))
+        seen = Observation(TOPOLOGY, session.history, exit, Tables(contents, {}), conditions=conditions)
         if conditions.schedule:
             runs.append(seen)
         return seen

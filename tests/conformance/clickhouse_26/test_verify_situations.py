@@ -20,9 +20,9 @@ import pytest
 from clickhouse_sim.faults.catalog import FAULTS, Effect
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
+from clickhouse_sim.verify.history.conditions import BalancerConditions, Conditions, LagConditions, Staleness
 from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.history.places import Places
-from clickhouse_sim.verify.history.schedule import Conditions, Staleness
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.search.plan.table import Plan
 from replica.api.fault_points import ConnectionDropped
@@ -33,9 +33,15 @@ from tests.conformance.clickhouse_26.faults.recording import Recording
 pytestmark = pytest.mark.slow
 
 OPTIONS = Options(("client",), replicas=2, schema=Path("schema.sql"))
-FIRST_RUN = Conditions(routing="failover", staleness=Staleness.LAST_WRITE)
+FIRST_RUN = Conditions(
+    balancer=BalancerConditions(routing="failover"), lag=LagConditions(staleness=Staleness.LAST_WRITE)
+)
 # The first run of a cell, and its variants `no-lag` and `same-server`.
-VARIANTS = (FIRST_RUN, replace(FIRST_RUN, staleness=Staleness.NONE), replace(FIRST_RUN, keeps_server=True))
+VARIANTS = (
+    FIRST_RUN,
+    replace(FIRST_RUN, lag=replace(FIRST_RUN.lag, staleness=Staleness.NONE)),
+    replace(FIRST_RUN, balancer=replace(FIRST_RUN.balancer, keeps_server=True)),
+)
 recording = cache(Recording.read)
 
 
@@ -83,7 +89,13 @@ class Client:
         return self._backend.finish(Exit(0), None)
 
     def situation(self, schedule, conditions, retry):
-        self._backend.reset(replace(conditions, schedule=schedule, vocabulary=self._vocabulary), self._places, self)
+        self._backend.reset(
+            replace(
+                conditions, schedule=schedule, statements=replace(conditions.statements, vocabulary=self._vocabulary)
+            ),
+            self._places,
+            self,
+        )
         self._backend.start()
         error = self._send(self._balancer)
         at_once, recovered = self._rows(self._balancer), None

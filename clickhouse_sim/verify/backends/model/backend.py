@@ -18,9 +18,9 @@ from clickhouse_sim.verify.backends.model.tables.contents import Unused, read_de
 from clickhouse_sim.verify.backends.model.tables.expectations import check_options, read_stated
 from clickhouse_sim.verify.backends.model.tables.goal import goal_rows
 from clickhouse_sim.verify.backends.model.trial import Trial
+from clickhouse_sim.verify.history.conditions import BackendConditions
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.places import Places
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.injection.balancer import address_variables
@@ -84,9 +84,9 @@ class ModelBackend:
         addresses = address_variables(cluster.topology, *ports, cluster.urls, cluster.native_ports)
         return addresses | self._authority.variables
 
-    def reset(self, conditions: Conditions, places: Places | None, listener: Listener) -> History:
+    def reset(self, conditions: BackendConditions, places: Places | None, listener: Listener) -> History:
         self._trial = Trial(self._options, conditions, places, listener)
-        self._cluster.use_release(conditions.release or self._release)
+        self._cluster.use_release(conditions.servers.release or self._release)
         try:
             self._cluster.reset(partial(RecordingServer, self._trial), schema=self._schema, refreshes=False)
         except errors.ClickHouseError as error:
@@ -136,7 +136,7 @@ class ModelBackend:
             settled_at = time.time()
             trial.is_comparing = True
             tables = read_tables(cluster, self._unused)
-            if trial.conditions.reads_definitions:
+            if trial.conditions.statements.reads_definitions:
                 tables = replace(tables, definitions=definitions_in(read_definitions(cluster)))
             trial.is_comparing = False  # an assertion about the rows of a refresh must not pass for lack of them
             if (first or exit.status == 0) and not trial.refused_use:
@@ -148,7 +148,6 @@ class ModelBackend:
             self._authority.drop_unused()
         self._uncollected_statements += len(trial.history.statements)
         seen = Observation(
-            trial.conditions,
             cluster.topology,
             trial.history,
             exit,

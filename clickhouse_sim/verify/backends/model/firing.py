@@ -13,8 +13,9 @@ from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends.model.lag.lag import Lag
 from clickhouse_sim.verify.backends.model.merges import merge_parts
 from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.conditions import BackendConditions
 from clickhouse_sim.verify.history.places import Places
-from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.injection.firing import Firing
 from clickhouse_sim.verify.injection.listener import Listener
@@ -27,7 +28,7 @@ class Faults(Firing):
     def __init__(
         self,
         options: Options,
-        conditions: Conditions,
+        conditions: BackendConditions,
         history: History,
         replicas: ReplicaSet,
         lag: Lag,
@@ -46,21 +47,21 @@ class Faults(Firing):
 
     def _spread_connections(self) -> None:
         if self._replicas.connections:
-            self._replicas.connections.spreads = self._conditions.fails_over
+            self._replicas.connections.spreads = self._conditions.balancer.fails_over
 
     def _preference(self, server: str) -> tuple[int, ...]:
         """A new connection leaves the last statement's server for the one that lacks the most writes."""
-        statements, before = self._history.statements, self._conditions.isolated
+        statements, before = self._history.statements, self._conditions.balancer.isolated
         if before is None and statements:
             return server != statements[-1].replica, self._lag.missing_on(server)
-        if not (self._is_isolating and self._conditions.isolates_later):
+        if not (self._is_isolating and self._conditions.balancer.isolates_later):
             self._is_isolating = before is not None and _has_reached(statements, before)
         return (server == self._replicas.names[-1 if self._is_isolating else 0],)
 
     async def _fail_over(self, statement: Statement) -> None:
         if not self._replicas.connections:
             await super()._fail_over(statement)
-        elif self._conditions.fails_over:
+        elif self._conditions.balancer.fails_over:
             self._replicas.connections.leave(statement.replica)
 
     def is_armed_for(self, statement: Statement) -> bool:
@@ -76,7 +77,7 @@ class Faults(Firing):
     def interrupts(self, statement: Statement) -> bool:
         """Return True if a fault ends the statement while it waits for its change, which then continues."""
         if statement.error:  # a late request
-            return self._conditions.kills_requests or FAULTS[statement.fault].is_late_entry
+            return self._conditions.late.kills_requests or FAULTS[statement.fault].is_late_entry
         armed = self._armed.get(statement)
         return armed is not None and armed.fault.ends_query and not armed.fault.is_at_commit
 

@@ -7,7 +7,7 @@ from clickhouse_sim.faults.results import cut_short, queries, with_ties_ordered
 from clickhouse_sim.sql.query.select import Query
 from clickhouse_sim.sql.statements.parse import Parsed
 from clickhouse_sim.sql.text.references import TableName
-from clickhouse_sim.verify.history.schedule import Conditions, Reversal
+from clickhouse_sim.verify.history.conditions import BackendConditions, Reversal
 from clickhouse_sim.verify.history.statements import History, Statement
 from replica.api.commands import CreatePlainView
 from replica.server.engines.views import Views
@@ -23,9 +23,9 @@ def view_queries(views: Views) -> dict[TableName, str]:
 class Results:
     """Each `reordered-result` reverses the ties. Under other faults, the `Reversal` of the run decides."""
 
-    def __init__(self, conditions: Conditions, history: History) -> None:
+    def __init__(self, conditions: BackendConditions, history: History) -> None:
         self._history = history
-        self._reversal = conditions.reversal
+        self._reversal = conditions.servers.reversal
         self._is_reordering = any(due.fault.effect is Effect.REORDER_RESULT for due in conditions.schedule)
         self._first_reads: dict[str, Statement] = {}
 

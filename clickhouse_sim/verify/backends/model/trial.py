@@ -29,8 +29,8 @@ from clickhouse_sim.verify.backends.model.lag.late_write import LateWrite
 from clickhouse_sim.verify.backends.model.placement import Placement
 from clickhouse_sim.verify.backends.model.results import Results
 from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.conditions import BackendConditions, Staleness
 from clickhouse_sim.verify.history.places import Places
-from clickhouse_sim.verify.history.schedule import Conditions, Staleness
 from clickhouse_sim.verify.history.statements import (
     REPLICATION_TABLES,
     History,
@@ -80,13 +80,15 @@ _Commit = AlterTable | Mutate | PartitionCommand
 class Trial:
     """It records nothing before `start`, which sets `replicas` and creates `lag` and `faults`."""
 
-    def __init__(self, options: Options, conditions: Conditions, places: Places | None, listener: Listener) -> None:
+    def __init__(
+        self, options: Options, conditions: BackendConditions, places: Places | None, listener: Listener
+    ) -> None:
         self._options = options
         self._places = places
         self._listener = listener
         self.conditions = conditions
         self._has_lag = any(injection.is_lag for injection in conditions.schedule)
-        self.history = History(conditions.vocabulary)
+        self.history = History(conditions.statements.vocabulary)
         self.scopes = ScopeRecorder()
         self.is_recording = False
         self.is_comparing = False  # verify itself reads the tables
@@ -95,7 +97,7 @@ class Trial:
         self.forwarded: dict[int, tuple[Sequence[Attempt], bool]] = {}  # by the id of a block on its way to a shard
         self.populating: set[Statement] = set()  # those that wait for the running inserts into their source
         self.results = Results(conditions, self.history)
-        self.placement = Placement(conditions.usual_keys)
+        self.placement = Placement(conditions.statements.usual_keys)
         self._last_points: dict[tuple[Attempt, str], Point] = {}  # on each server
         self._commits: Counter[str] = Counter()  # by ZooKeeper path
         self._connections: dict[object, int] = {}  # the first statement of each
@@ -104,9 +106,9 @@ class Trial:
     async def start(self, replicas: ReplicaSet) -> None:
         self.replicas = replicas
         options = self._options
-        if self.conditions.routing == "round-robin":
+        if self.conditions.balancer.routing == "round-robin":
             replicas.connections = None
-        policy, late_write = LagPolicy(self.conditions.staleness, options), self.conditions.late_write
+        policy, late_write = LagPolicy(self.conditions.lag.staleness, options), self.conditions.lag.late_write
         self.lag = LateWrite(replicas, policy, late_write) if late_write else Lag(replicas, policy)
         self.faults = Faults(options, self.conditions, self.history, replicas, self.lag, self._places, self._listener)
         if self._has_lag:
@@ -125,7 +127,7 @@ class Trial:
 
     @property
     def holds_queues(self) -> bool:
-        return self.is_recording and self.conditions.staleness is not Staleness.NONE
+        return self.is_recording and self.conditions.lag.staleness is not Staleness.NONE
 
     def statement_of(self, attempt: Attempt) -> Statement | None:
         return self.history.statement_of(attempt) if attempt.statement else None
@@ -137,15 +139,15 @@ class Trial:
         self.history.add_step(statement, PROGRAM, replica, statement.text)
         if (balancer := self.replicas.connections) and balancer.latest:
             statement.connection = self._connections.setdefault(balancer.latest, statement.number)
-        if self.conditions.routing == "round-robin" and statement.sender is not Sender.WRITER:
-            move_on(self.replicas, self.conditions.routing)
+        if self.conditions.balancer.routing == "round-robin" and statement.sender is not Sender.WRITER:
+            move_on(self.replicas, self.conditions.balancer.routing)
         self.faults.received(statement)
         return statement
 
     async def starting(self, statement: Statement, parsed: Parsed) -> None:
         if statement.kind & Kind.WRITE:
             self._listener.on_write(statement)
-        if self.conditions.resolves_parts:
+        if self.conditions.servers.resolves_parts:
             await self.replicas.resolve_uncertain_parts()
         await self.faults.before(statement)
         if _populates_atomically(parsed) and not statement.is_logged_ddl:
@@ -170,7 +172,7 @@ class Trial:
             statement.kind is Kind.CHANGE
             and self._has_lag
             and (not statement.is_logged_ddl or len(self.replicas.topology.shards) > 1)
-            and not self.conditions.initiator_executes
+            and not self.conditions.lag.initiator_executes
             and self.lag.policy.is_visible
             and statement not in self.faults.late
         ):
@@ -294,8 +296,8 @@ class Trial:
             statement.refusal = "" if isinstance(error, ConnectionDropped) or is_injected else error.message
         self.faults.ended(statement)
         await self.lag.ended(statement)
-        if self.conditions.mutated_part and self.lag.policy.is_visible:
-            await self.lag.mutate_partly(statement, self.conditions.mutated_part)
+        if self.conditions.lag.mutated_part and self.lag.policy.is_visible:
+            await self.lag.mutate_partly(statement, self.conditions.lag.mutated_part)
         statement.ended = time.monotonic()
         self.history.add_step(statement, statement.replica, PROGRAM, statement.outcome, "response")
         if not self.lag.policy.is_visible:
@@ -329,13 +331,13 @@ class Trial:
             return attempt
         if self.faults.hits:
             await self._trim_windows(replica)
-        if not self.conditions.deduplicates:
+        if not self.conditions.servers.deduplicates:
             attempt.options = replace(
                 options,
                 deduplicate_insert=DeduplicateInsert.DISABLE,
                 deduplicate_insert_select=DeduplicateInsertSelect.DISABLE,
             )
-        if self.conditions.flushes_at_once and options.async_insert and options.wait_for_async_insert:
+        if self.conditions.servers.flushes_at_once and options.async_insert and options.wait_for_async_insert:
             attempt.options = replace(
                 attempt.options,
                 async_insert_busy_timeout_min_ms=min(1, options.async_insert_busy_timeout_min_ms),

@@ -25,9 +25,9 @@ from clickhouse_sim.verify.backends.proxy.protocols.listener import Proxy
 from clickhouse_sim.verify.backends.proxy.protocols.native_packets import find_native_port
 from clickhouse_sim.verify.backends.proxy.schema import apply_schema
 from clickhouse_sim.verify.backends.proxy.trial import Trial
+from clickhouse_sim.verify.history.conditions import BackendConditions
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.places import Places
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.injection.balancer import address_variables
@@ -86,7 +86,7 @@ class ServerBackend:
             "CLICKHOUSE_DATABASE": self._options.database or first.database,
         }
 
-    def reset(self, conditions: Conditions, places: Places | None, listener: Listener) -> History:
+    def reset(self, conditions: BackendConditions, places: Places | None, listener: Listener) -> History:
         options = self._options
         self._proxy.use(None)
         self._run.close()
@@ -128,7 +128,7 @@ class ServerBackend:
 
     def finish(self, exit: Exit, first: Stated | None) -> Observation:
         trial = self._trial
-        seen = Observation(trial.conditions, trial.replicas.topology, trial.history, exit, Tables({}, {}))
+        seen = Observation(trial.replicas.topology, trial.history, exit, Tables({}, {}))
         try:
             if exit.status is None:
                 trial.cancel()

@@ -355,7 +355,7 @@ class _Execution:
                 ledger.release(table_claim(name) for name in names if name not in known)
                 names = [name for name in names if name in known]
             ledger.confirm(names, may_follow=self._is_in_ddl_queue)
-            if not trial.conditions.deduplicates:
+            if not trial.conditions.servers.deduplicates:
                 self._store_every_block(ledger, known)
                 ledger.confirm([name for name in names if name in ledger.tables])
 

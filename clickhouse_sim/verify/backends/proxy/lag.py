@@ -20,7 +20,7 @@ from clickhouse_sim.verify.backends.proxy.waits import (
     mutates_rows,
     waits_of,
 )
-from clickhouse_sim.verify.history.schedule import Staleness
+from clickhouse_sim.verify.history.conditions import Staleness
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.injection.lag import LagPolicy, Poll, alters_among
 from clickhouse_sim.verify.reading.connection import QUERY_SECONDS, in_thread

@@ -20,8 +20,8 @@ from clickhouse_sim.verify.backends.proxy.ownership.guard import Guard
 from clickhouse_sim.verify.backends.proxy.ownership.ledger import Ledger
 from clickhouse_sim.verify.backends.proxy.protocols.request import Request, Session
 from clickhouse_sim.verify.backends.proxy.snapshots import Snapshots, count_duplicates
+from clickhouse_sim.verify.history.conditions import BackendConditions, Staleness
 from clickhouse_sim.verify.history.places import Places
-from clickhouse_sim.verify.history.schedule import Conditions, Staleness
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.injection.balancer import move_on
 from clickhouse_sim.verify.injection.lag import LagPolicy
@@ -49,7 +49,7 @@ class Trial:
     def __init__(
         self,
         options: Options,
-        conditions: Conditions,
+        conditions: BackendConditions,
         places: Places | None,
         listener: Listener,
         ledgers: Sequence[Ledger],
@@ -66,7 +66,7 @@ class Trial:
         self._execute = execute
         self.ledgers = {ledger.server.name: ledger for ledger in ledgers}
         self.replicas = Replicas(self.ledgers, ledgers[0].server.name, Topology.one_shard(list(self.ledgers)))
-        self.history = History(conditions.vocabulary)
+        self.history = History(conditions.statements.vocabulary)
         self.scopes = ScopeRecorder()
         self.lag = Lag(ledgers, LagPolicy(Staleness.NONE, options))  # nothing lags under --schema and --setup
         self.faults = ProxyFaults(options, conditions, self.history, self.replicas, self.lag.policy, places, listener)
@@ -90,7 +90,7 @@ class Trial:
         self._thread.start()
 
     def start(self) -> None:
-        self.lag.policy.staleness = self.conditions.staleness
+        self.lag.policy.staleness = self.conditions.lag.staleness
         if any(injection.is_lag for injection in self.conditions.schedule):
             self.lag.policy.begin()
         self.changed.clear()
@@ -172,8 +172,8 @@ class Trial:
     def route(self, server: str) -> Server:
         with self._idle:
             chosen = self.ledgers[server or self.replicas.primary].server
-            if self.is_recording and self.conditions.routing == "round-robin":
-                move_on(self.replicas, self.conditions.routing)
+            if self.is_recording and self.conditions.balancer.routing == "round-robin":
+                move_on(self.replicas, self.conditions.balancer.routing)
         return chosen
 
     def existing(self, server: Server, database: str) -> str:

@@ -88,7 +88,7 @@ def _dropped_in_outage(seen: Observation, hit: Hit, failed: list[Statement]) -> 
         others = (sent for sent in failed if sent.shape != hit.statement.shape)
         place = next((sent.label for sent in others if not _succeeds_later(seen, sent)), place)
     remedy = "Retry until it succeeds. A limit on attempts must end the program with an error."
-    if seen.conditions.is_concurrent:
+    if seen.conditions.statements.is_concurrent:
         remedy += " Check the result of every thread or task."
     why = f"The program continued without {place} during an outage, in which {len(failed)} statements failed."
     return Cause("dropped-in-outage", why, remedy)

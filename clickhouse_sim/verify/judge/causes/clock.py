@@ -36,7 +36,7 @@ def with_timing(cause: Cause, seen: Observation) -> Cause:
     follows_stale_read = _writes_after_stale_read(seen)
     if follows_stale_read and cause.kind in _ONLY_DESCRIBE:
         return stale_cause(seen)
-    if seen.conditions.next_second:
+    if seen.conditions.clock.next_second:
         why = "The run was right after an immediate retry, but not after one in the next second."
         advice = "Compute each value, name, id or condition that depends on the time once, and keep it on retries."
     else:
@@ -45,7 +45,7 @@ def with_timing(cause: Cause, seen: Observation) -> Cause:
     timed = replace(cause, explanation=sentences(why, cause.explanation))
     if _sends_time(seen):
         return timed if cause.kind in _ABOUT_IDS else replace(timed, remedy=advice)
-    return cause if follows_stale_read or seen.conditions.is_concurrent else timed
+    return cause if follows_stale_read or seen.conditions.statements.is_concurrent else timed
 
 
 def _writes_after_stale_read(seen: Observation) -> bool:

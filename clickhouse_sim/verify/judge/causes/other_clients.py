@@ -96,8 +96,8 @@ def _live_insert(seen: Observation, clean: Observation, cell: Injection, judgeme
     insert = next(sent for sent in reversed(statements) if sent.sender is Sender.WRITER)
     is_lost = judgement.verdict is Verdict.LOST
     table = next((each.table for each in judgement.differences if each.lost), judgement.differences[0].table)
-    where = f" on {insert.replica}" if seen.conditions.on_other_replica else ""
-    moment = "during" if seen.conditions.in_flight else "after"
+    where = f" on {insert.replica}" if seen.conditions.others.on_other_replica else ""
+    moment = "during" if seen.conditions.others.in_flight else "after"
     row = f"A row that another client inserted into {cell.table}{where} {moment} {place.label}"
     if last := _last_spanned(seen):
         row = (
@@ -114,10 +114,10 @@ def _live_insert(seen: Observation, clean: Observation, cell: Injection, judgeme
         why = f"{row} changed the result of its retry, which was therefore stored again in {table}."
         return Cause("changed-copy", why, _REPLACE_PARTITION)
     own = [sent for sent in statements if sent.sender is Sender.PROGRAM and not sent.error]
-    if seen.conditions.within_swap:
+    if seen.conditions.others.within_swap:
         why += " For a moment, that statement unlinks the views of its tables, and inserts do not wait for it."
         return Cause("disconnected-view", why, f"No order of statements avoids that, so {_PAUSE}")
-    if last and seen.conditions.kills_requests:
+    if last and seen.conditions.late.kills_requests:
         why = (
             f"{subject(last)} failed an insert into {cell.table}{where} that had already stored its rows. After "
             f"{place.label}, its retry was not deduplicated in {table}."
@@ -125,7 +125,7 @@ def _live_insert(seen: Observation, clean: Observation, cell: Injection, judgeme
         return Cause("live-insert", why, f"Do not kill inserts here, but {_await_older_inserts(seen)}.")
     if last:
         return Cause("live-insert", why, _after_open_insert(seen, cell.table, place, last))
-    if seen.conditions.on_other_replica and (cause := _on_other_replica(seen, why, own, insert)):
+    if seen.conditions.others.on_other_replica and (cause := _on_other_replica(seen, why, own, insert)):
         return cause
     return _by_pattern(seen, clean, why, own, table, is_lost=is_lost)
 
@@ -133,7 +133,7 @@ def _live_insert(seen: Observation, clean: Observation, cell: Injection, judgeme
 def _last_spanned(seen: Observation) -> Statement | None:
     """Return the statement that the insert was to commit after, if that is a later one than its place."""
     for statement, occurrence in seen.history.occurrences():
-        if (statement.shape, occurrence) == seen.conditions.commits_after:
+        if (statement.shape, occurrence) == seen.conditions.others.commits_after:
             return statement
     return None
 
@@ -169,7 +169,7 @@ def _end_older_inserts(seen: Observation) -> str:
 
 def _on_other_replica(seen: Observation, why: str, own: Sequence[Statement], insert: Statement) -> Cause | None:
     """The same insert was right on the program's replica. A wait helps only after later rows have another way."""
-    moment = seen.hits[0].statement.number if seen.conditions.in_flight else insert.number
+    moment = seen.hits[0].statement.number if seen.conditions.others.in_flight else insert.number
     switch = next((sent.number for sent in own if sent.number >= moment and sent.changes_definitions), math.inf)
     for read in (sent for sent in own if sent.number > switch):
         for table, missing in read.stale.items():

@@ -52,13 +52,13 @@ def source_cause(seen: Observation, clean: Observation, found: Cause, difference
 def with_lease(cause: Cause, seen: Observation, clean: Observation, differences: Sequence[Difference]) -> Cause:
     """Begin with a warning if the source may still deliver the lost rows, and the user has not stated its lease."""
     is_lost = cause.kind in _LEFT_TO_SOURCE and any(difference.lost for difference in differences)
-    if not is_lost or seen.conditions.has_lease or _only_reads(clean):
+    if not is_lost or seen.conditions.source.has_lease or _only_reads(clean):
         return cause
     if not seen.exit.stopped_at:
         # A job holds no lease if every run reads the same input, or if it sends nothing that could acknowledge.
         first_insert = next((statement.number for statement in clean.history.statements if statement.attempts), 0)
         may_acknowledge = any(exchange.turn.after >= first_insert for exchange in clean.history.traffic.exchanges)
-        if not (seen.conditions.is_refilled and may_acknowledge):
+        if not (seen.conditions.source.is_refilled and may_acknowledge):
             return cause
     return replace(cause, explanation=f"{_LEASE} {cause.explanation}", may_be_lease=True)
 
@@ -73,7 +73,7 @@ def _only_reads(clean: Observation) -> bool:
 
 def _is_redelivered(seen: Observation) -> bool:
     """Return True if the source or the sender has formed the second batch, and not the program's own retry."""
-    has_source = seen.conditions.has_service or seen.conditions.has_driver
+    has_source = seen.conditions.source.has_service or seen.conditions.source.has_driver
     return has_source and bool(seen.exit.restarts or seen.history.traffic.hits)
 
 
@@ -173,13 +173,13 @@ def _skipped_rows(
                 "skipped-insert", f"{why} It had read their table in {read.label}.", sentences(remedy, replay)
             )
     if has_ended and seen.exit.has_used_state:
-        if not seen.conditions.has_service:
+        if not seen.conditions.source.has_service:
             return None  # the statements show as much
         kind = "early-checkpoint" if _only_reads(clean) else "not-redelivered"
         return Cause(kind, f"{why} It keeps a checkpoint in files.", sentences(SAVED_POSITION, replay))
     if not _only_reads(clean):
         return _not_redelivered(seen, hit, why, replay)
-    if has_ended and seen.conditions.has_driver:
+    if has_ended and seen.conditions.source.has_driver:
         remedy = "Respond only after the insert has succeeded, or first write the rows to a durable queue."
         return Cause("early-response", f"{why} The driver had no request left to repeat.", sentences(remedy, replay))
     return None

@@ -29,7 +29,7 @@ def stale_cause(seen: Observation, until: Statement | None = None) -> Cause:
         return queued
     statements = seen.history.statements[: until.number if until else None]
     kills = [statement for statement in statements if isinstance(statement.last_command, KillMutation)]
-    if kills and seen.conditions.mutated_part:
+    if kills and seen.conditions.lag.mutated_part:
         why = f"{subject(kills[0])} ended an unfinished mutation. The parts that it had changed stay changed."
         return Cause("unfinished-mutation", why, _REPEAT_MUTATION)
     # Reads that the program repeated were polls, so begin with the statements that used stale rows directly.

@@ -36,7 +36,7 @@ def wrong_definition(seen: Observation, clean: Observation) -> Cause | None:
 
     The number of servers does not count: after a failover, a statement without ON CLUSTER reaches another one.
     """
-    if not seen.conditions.reads_definitions:
+    if not seen.conditions.statements.reads_definitions:
         return None
     for name, expected in clean.tables.definitions.items():
         if _is_swapped_out(name, clean):
@@ -60,11 +60,11 @@ def wrong_definition(seen: Observation, clean: Observation) -> Cause | None:
 
 def missing_table(seen: Observation, clean: Observation) -> Cause | None:
     """Find a table of the schema that should have rows, but that restarts have left without its name."""
-    if not (seen.exit.restarts and seen.conditions.reads_definitions):
+    if not (seen.exit.restarts and seen.conditions.statements.reads_definitions):
         return None
     for name, expected in clean.tables.definitions.items():
         contents, initial = clean.tables.contents.get(name), clean.history.initial.get(name)
-        if not (initial and (name in seen.conditions.live or (contents and contents.rows))):
+        if not (initial and (name in seen.conditions.others.live or (contents and contents.rows))):
             continue
         if seen.tables.definitions.get(name, _NONE).total() < min(initial.total(), expected.total()):
             return Cause(

@@ -8,8 +8,8 @@ from copy import copy
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.program.launch.shared_files import SharedFiles
 from clickhouse_sim.verify.program.observe import Work

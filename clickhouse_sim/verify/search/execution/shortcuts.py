@@ -7,8 +7,8 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 
 from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.judge.clean_runs import judge_clean, judge_repetition
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.program.confinement.sharing import SharingMonitor

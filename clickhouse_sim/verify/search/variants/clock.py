@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, Schedule
+from clickhouse_sim.verify.history.schedule import Injection, Schedule
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.judge.judgement import inconclusive
 from clickhouse_sim.verify.report import Cause
@@ -58,7 +59,7 @@ def second_chance(search: Search) -> Iterator[Conditions]:
 def no_wait(search: Search) -> Iterator[Conditions]:
     """Repeat the run without waits for the next second if the program does not outlast them."""
     if search.seen.history.has_left_early:
-        yield replace(search.conditions, next_second=False)
+        yield replace(search.conditions, clock=replace(search.conditions.clock, next_second=False))
 
 
 def after_no_wait(search: Search, other: Outcome) -> Outcome:
@@ -95,7 +96,7 @@ def same_second(search: Search) -> Iterator[Conditions]:
     within the second. The repetition is started so that its first write comes early in a second. Faults from which
     the program needs over a second to recover are left out.
     """
-    if not (search.passed and search.conditions.next_second and _may_need_new_timestamp(search)):
+    if not (search.passed and search.conditions.clock.next_second and _may_need_new_timestamp(search)):
         return
     seen, history = search.seen, search.seen.history
     writes = [statement for statement in history.statements if not statement.is_read]
@@ -103,7 +104,8 @@ def same_second(search: Search) -> Iterator[Conditions]:
     if writes and len(slow) < len(seen.hits):
         schedule = tuple(cell for cell in search.basis.schedule if cell not in slow)
         phase = (_FIRST_WRITE_PHASE - (writes[0].started - history.started)) % 1
-        yield replace(search.basis, schedule=schedule, next_second=False, start_phase=phase)
+        clock = replace(search.basis.clock, next_second=False, start_phase=phase)
+        yield replace(search.basis, schedule=schedule, clock=clock)
 
 
 def _may_need_new_timestamp(search: Search) -> bool:
@@ -112,7 +114,7 @@ def _may_need_new_timestamp(search: Search) -> bool:
     faults = {hit.injection.fault for hit in seen.hits if hit.injection.fault.effect is not Effect.DELAY}
     if not faults or _only_repeats(search):
         return False
-    if not search.conditions.trusts_record or traits.sends_vary:
+    if not search.conditions.firing.trusts_record or traits.sends_vary:
         return True
     # Only the server reads the clock, and the other faults lead to the same recoveries as these.
     return any(fault.name in LEADING or (fault.effect is Effect.FAIL and not fault.lasts) for fault in faults)
@@ -141,7 +143,9 @@ def next_second(search: Search) -> Iterator[Conditions]:
     A recovery can read the clock even if no write shows that.
     """
     seen, schedule = search.seen, search.seen.conditions.schedule
-    has_waited = seen.conditions.next_second and not any(hit.is_without_effect for hit in seen.history.skipped_waits)
+    has_waited = seen.conditions.clock.next_second and not any(
+        hit.is_without_effect for hit in seen.history.skipped_waits
+    )
     if has_waited or not search.passed or search.judgement.is_due_to_clock:
         return
     if seen.exit.restarts >= len(seen.hits) and search.is_resent:
@@ -149,7 +153,8 @@ def next_second(search: Search) -> Iterator[Conditions]:
     if any(hit.injection.fault.name in _RECOVERY_FAULTS for hit in seen.hits):
         if search.traits.only_retries(seen):
             schedule = _first_and_last(schedule)
-        conditions = replace(search.basis, schedule=schedule, next_second=True, always_waits=True)
+        clock = replace(search.basis.clock, next_second=True, always_waits=True)
+        conditions = replace(search.basis, schedule=schedule, clock=clock)
         yield conditions
         if _has_left_early(search):
             yield from _with_short_waits(search, conditions)
@@ -164,13 +169,14 @@ def _with_short_waits(search: Search, conditions: Conditions) -> Iterator[Condit
     is_sweep = len({cell.fault for cell in conditions.schedule}) == 1
     schedules = [(cell,) for cell in conditions.schedule] if is_sweep else [conditions.schedule]
     for schedule in schedules:
-        alone = replace(conditions, schedule=schedule, start_phase=None)
+        alone = replace(conditions, schedule=schedule, clock=replace(conditions.clock, start_phase=None))
         yield alone
         for _ in range(2):
             if _has_left_early(search):
                 seen = search.runs[-1]
                 seconds_to_fault = seen.hits[0].statement.started - seen.history.started
-                yield replace(alone, start_phase=(_LATE_FAULT_PHASE - seconds_to_fault) % 1)
+                clock = replace(alone.clock, start_phase=(_LATE_FAULT_PHASE - seconds_to_fault) % 1)
+                yield replace(alone, clock=clock)
         if _has_left_early(search) or not search.passed:
             return
 
@@ -191,7 +197,7 @@ def after_other_second(search: Search, other: Outcome) -> Outcome:
 
 def lesson_of_other_second(search: Search, other: Outcome) -> Lesson:
     """Add a gap if the program has not outlasted even a short wait, twice in a row."""
-    is_second_short_wait = all(seen.conditions.start_phase is not None for seen in (search.runs[-1], other[0]))
+    is_second_short_wait = all(seen.conditions.clock.start_phase is not None for seen in (search.runs[-1], other[0]))
     if not (is_second_short_wait and _has_left_early(search) and _could_not_wait(other)):
         return Lesson()
     why = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.search.variants.knowledge import Outcome, Search
 
 
@@ -21,7 +21,7 @@ def same_server(search: Search) -> Iterator[Conditions]:
         if not fault.is_at_commit or all(statement.replica == hit.statement.replica for statement in later):
             continue
         if not hit.attempt or (fault.leaves_uncertain_part and any(statement.sees_data for statement in later)):
-            yield replace(search.conditions, keeps_server=True)
+            yield replace(search.conditions, balancer=replace(search.conditions.balancer, keeps_server=True))
             return
 
 
@@ -30,7 +30,7 @@ def resolved_part(search: Search) -> Iterator[Conditions]:
     seen = search.seen
     has_part = any(hit.injection.fault.leaves_uncertain_part for hit in seen.hits)
     if has_part and not search.passed and any(statement.uncertain_reads for statement in seen.history.statements):
-        yield replace(seen.conditions, resolves_parts=True)
+        yield replace(seen.conditions, servers=replace(seen.conditions.servers, resolves_parts=True))
 
 
 def after_resolved_part(search: Search, other: Outcome) -> Outcome:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import NO_RESPONSE, Statement
 from clickhouse_sim.verify.program.daemon import LATER_STOP_SECONDS, retries
 from clickhouse_sim.verify.search.variants.knowledge import Lesson, Outcome, Patience, Search
@@ -15,7 +15,8 @@ from clickhouse_sim.verify.search.variants.knowledge import Lesson, Outcome, Pat
 def long_backoff(search: Search) -> Iterator[Conditions]:
     """Repeat the run with longer for a retry if the daemon was stopped without one."""
     kinds = {(search.passed, failed.shape) for failed in _not_retried(search.seen)}
-    has_waited = search.patience.backoff or search.seen.conditions.backoff  # as in every run with a long fault
+    # Every run with a long fault has a backoff of its own.
+    has_waited = search.patience.backoff or search.seen.conditions.process.backoff
     if not (has_waited or kinds <= search.patience.waited_in_vain):
         yield search.conditions
 
@@ -38,7 +39,7 @@ def lesson_of_long_backoff(search: Search, other: Outcome) -> Lesson:
 
 def _not_retried(seen: Observation) -> list[Statement]:
     """Return the failed statements for which a daemon may have been backing off when it was stopped."""
-    if seen.exit.timed_out_at or not seen.exit.stopped_at or seen.conditions.usual_rows:
+    if seen.exit.timed_out_at or not seen.exit.stopped_at or seen.conditions.source.usual_rows:
         return []  # with usual rows, `Redelivery` has waited for any missing write
     unretried = (failed for failed, retry in retries(seen.history.statements) if retry is None)
     return [failed for failed in unretried if failed.ended and failed.ended < seen.exit.stopped_at]
@@ -49,12 +50,12 @@ def later_stop(search: Search) -> Iterator[Conditions]:
     seen, patience = search.seen, search.patience
     if patience.lingers or not seen.exit.stopped_at or seen.exit.timed_out_at or search.judgement.gap:
         return
-    if seen.conditions.backoff >= LATER_STOP_SECONDS and _not_retried(seen):
+    if seen.conditions.process.backoff >= LATER_STOP_SECONDS and _not_retried(seen):
         return  # it has just waited as long
-    if seen.history.missing_rows and search.judgement.is_wrong and seen.conditions.has_service:
+    if seen.history.missing_rows and search.judgement.is_wrong and seen.conditions.source.has_service:
         return  # this run or another has waited longer, for the source
     if not has_lingered(search, search.patience_of_others):
-        yield replace(search.conditions, lingers=True)
+        yield replace(search.conditions, process=replace(search.conditions.process, lingers=True))
 
 
 def has_lingered(search: Search, others: Patience) -> bool:
@@ -67,7 +68,8 @@ def has_lingered(search: Search, others: Patience) -> bool:
 
 def _kinds_of_failures(search: Search) -> frozenset[object]:
     seen = search.seen
-    unnoticed = set(seen.history.outwaited if search.conditions.trusts_record else ())  # errors cover their kind
+    # A delay that the program has outwaited is covered by the errors of its kind.
+    unnoticed = set(seen.history.outwaited if search.conditions.firing.trusts_record else ())
     return frozenset(
         (search.passed, hit.statement.shape, "restart" if seen.exit.restarts else hit.statement.error == NO_RESPONSE)
         for hit in seen.hits

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Schedule
+from clickhouse_sim.verify.history.schedule import Schedule
 from clickhouse_sim.verify.judge.gaps.clock_values import ClockValues
 from clickhouse_sim.verify.judge.judgement import Judgement
 from clickhouse_sim.verify.judge.releases import EarlierReleases, Reliance
@@ -122,4 +123,7 @@ class Search:
     @property
     def basis(self) -> Conditions:
         """Those of the deciding run. A further one needs a late request that is executed."""
-        return replace(self.seen.conditions, drops_requests=False) if self.passed else self.seen.conditions
+        conditions = self.seen.conditions
+        if not self.passed:
+            return conditions
+        return replace(conditions, late=replace(conditions.late, drops_requests=False))

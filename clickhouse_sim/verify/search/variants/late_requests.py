@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.search.variants.knowledge import Search
 from replica.api.commands import RowSource
@@ -20,21 +20,25 @@ def failover(search: Search) -> Iterator[Conditions]:
     running = {hit.injection for hit in seen.hits if hit.injection.fault.outlasts_client}
     is_abandoned = seen.history.could_fail_over and running.difference(seen.history.outwaited)
     if is_abandoned and (seen.history.last_refusal() or not search.is_resent):
-        yield replace(search.conditions, leaves_requests=True)
+        yield replace(search.conditions, balancer=replace(search.conditions.balancer, leaves_requests=True))
 
 
 def earlier_end(search: Search) -> Iterator[Conditions]:
     """End each late request after its last overtaker and, if the program loops, after the first round."""
-    seen = search.runs[-1] if search.runs[-1].conditions.leaves_requests else search.seen
+    seen = search.runs[-1] if search.runs[-1].conditions.balancer.leaves_requests else search.seen
     overtaken = {hit.injection.place: hit.statement.overtakers for hit in seen.hits if hit.statement.overtakers}
     last = {place: len(shapes) for place, shapes in overtaken.items()}
     first_round = {place: max(map(shapes.index, shapes)) + 1 for place, shapes in overtaken.items()}
     kills = any(statement.facts.kills for statement in seen.history.statements)
-    conditions = replace(search.conditions, leaves_requests=seen.conditions.leaves_requests, kills_requests=kills)
+    conditions = replace(
+        search.conditions,
+        balancer=replace(search.conditions.balancer, leaves_requests=seen.conditions.balancer.leaves_requests),
+        late=replace(search.conditions.late, kills_requests=kills),
+    )
     if last and not search.is_resent:
-        yield replace(conditions, ends_after=last)
+        yield replace(conditions, late=replace(conditions.late, ends_after=last))
         if first_round != last:
-            yield replace(conditions, ends_after=first_round)
+            yield replace(conditions, late=replace(conditions.late, ends_after=first_round))
 
 
 def late_read(search: Search) -> Iterator[Conditions]:
@@ -48,7 +52,7 @@ def late_read(search: Search) -> Iterator[Conditions]:
         if hit.attempt and hit.attempt.options.row_source is not RowSource.DATA and _may_read_later(hit)
     }
     if late_reads:
-        yield replace(search.basis, late_reads=late_reads)
+        yield replace(search.basis, late=replace(search.basis.late, late_reads=late_reads))
 
 
 def _may_read_later(hit: Hit) -> bool:
@@ -62,7 +66,7 @@ def late_kill(search: Search) -> Iterator[Conditions]:
     """Let a late request commit although the program waits for its KILL QUERY."""
     sent = (statement.facts for seen in search.runs for statement in seen.history.statements)
     if _late_requests(search) and any(facts.kills and not facts.kills_without_waiting for facts in sent):
-        yield replace(search.conditions, kills_requests=True)
+        yield replace(search.conditions, late=replace(search.conditions.late, kills_requests=True))
 
 
 def failed_request(search: Search) -> Iterator[Conditions]:
@@ -70,7 +74,7 @@ def failed_request(search: Search) -> Iterator[Conditions]:
     noticed = [request for request in _late_requests(search) if request.is_noticed]
     is_stored = any(attempt.stored() for request in noticed for attempt in request.attempts)
     if noticed and (is_stored or not search.is_resent):
-        yield replace(search.conditions, drops_requests=True)
+        yield replace(search.conditions, late=replace(search.conditions.late, drops_requests=True))
 
 
 def _late_requests(search: Search) -> list[Statement]:

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, Staleness
+from clickhouse_sim.verify.history.conditions import Conditions, Staleness
+from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.judge.deduplication import ends_deduplicated_copy
 from clickhouse_sim.verify.judge.gaps.open_inserts import kill_after_new_query, spans, unlinking_swaps
 from clickhouse_sim.verify.search.variants.knowledge import Outcome, Search
@@ -15,15 +16,16 @@ from clickhouse_sim.verify.search.variants.knowledge import Outcome, Search
 def single_row(search: Search) -> Iterator[Conditions]:
     """Insert each row by itself. One row may rightly have the old effect, and another the new one."""
     conditions = search.conditions
-    if not (cell := _cell(search)) or not search.judgement.is_wrong or conditions.live_row:
+    if not (cell := _cell(search)) or not search.judgement.is_wrong or conditions.others.live_row:
         return
-    if (count := len(conditions.live[cell.table].rows)) > 1:
-        yield from (replace(conditions, live_row=number) for number in range(1, count + 1))
+    if (count := len(conditions.others.live[cell.table].rows)) > 1:
+        for number in range(1, count + 1):
+            yield replace(conditions, others=replace(conditions.others, live_row=number))
 
 
 def after_single_row(search: Search, other: Outcome) -> Outcome:
     """The run with all rows no longer counts, but a gap of an earlier row does."""
-    has_gap = search.seen.conditions.live_row and not search.passed
+    has_gap = search.seen.conditions.others.live_row and not search.passed
     return search.outcome if has_gap and not other[1].is_wrong else other
 
 
@@ -35,26 +37,28 @@ def other_replica(search: Search) -> Iterator[Conditions]:
     if any(engine.endswith("MergeTree") and not engine.startswith(("Replicated", "Shared")) for engine in engines):
         return
     if search.clean.has_replicated_table:
-        yield replace(search.conditions, on_other_replica=True)
+        yield replace(search.conditions, others=replace(search.conditions.others, on_other_replica=True))
 
 
 def in_flight(search: Search) -> Iterator[Conditions]:
     """Let the insert find its table and views before the statement, and commit after it or after a later one."""
-    if (cell := _cell(search)) and len(search.conditions.schedule) == 1:
-        statement = search.clean.history.statements[cell.statement - 1]
-        if statement.is_copy or statement.changes_definitions:
-            yield replace(search.conditions, in_flight=True)
-        if search.clean.is_proxied:
-            return  # see `needs_model`
-        if statement in unlinking_swaps(cell.table, search.clean):
-            yield replace(search.conditions, in_flight=True, within_swap=True)
-        occurrences = dict(search.clean.history.occurrences())
-        if kill := kill_after_new_query(statement, search.clean.history):
-            until = (kill.shape, occurrences[kill])
-            yield replace(search.conditions, in_flight=True, commits_after=until, kills_requests=True)
-        for first, last in spans(cell.table, search.clean):
-            if first is statement:
-                yield replace(search.conditions, in_flight=True, commits_after=(last.shape, occurrences[last]))
+    conditions, history = search.conditions, search.clean.history
+    if not (cell := _cell(search)) or len(conditions.schedule) != 1:
+        return
+    statement, others = history.statements[cell.statement - 1], replace(conditions.others, in_flight=True)
+    if statement.is_copy or statement.changes_definitions:
+        yield replace(conditions, others=others)
+    if search.clean.is_proxied:
+        return  # see `needs_model`
+    if statement in unlinking_swaps(cell.table, search.clean):
+        yield replace(conditions, others=replace(others, within_swap=True))
+    occurrences = dict(history.occurrences())
+    if kill := kill_after_new_query(statement, history):
+        until, late = (kill.shape, occurrences[kill]), replace(conditions.late, kills_requests=True)
+        yield replace(conditions, others=replace(others, commits_after=until), late=late)
+    for first, last in spans(cell.table, search.clean):
+        if first is statement:
+            yield replace(conditions, others=replace(others, commits_after=(last.shape, occurrences[last])))
 
 
 def before_retry(search: Search) -> Iterator[Conditions]:
@@ -65,7 +69,8 @@ def before_retry(search: Search) -> Iterator[Conditions]:
     for attempt in history.statements[cell.statement - 1].attempts:
         if ends_deduplicated_copy(history, attempt):
             lost = Injection(FAULTS["lost-response"], attempt.number, cell.statement, cell.shape, table=attempt.table)
-            yield replace(search.conditions, schedule=(cell, lost), staleness=Staleness.NONE)
+            lag = replace(search.conditions.lag, staleness=Staleness.NONE)
+            yield replace(search.conditions, schedule=(cell, lost), lag=lag)
 
 
 def _cell(search: Search) -> Injection | None:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from clickhouse_sim.verify.coverage import Verdict
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.search.variants.knowledge import Lesson, Outcome, Patience, Search
 
 # In `Patience.waited_in_vain`: rows were missing after a whole wait, in a right run or in one that lost them.
@@ -19,7 +19,9 @@ def with_wait(conditions: Conditions, patience: Patience) -> Conditions:
     Rows also look missing if the program has found them stored, or gives them other values after a fault.
     """
     is_untried = patience.waited_in_vain.isdisjoint((_RIGHT, _LOST))
-    return replace(conditions, awaits_source=conditions.awaits_source or is_untried, late_rows=patience.late_rows)
+    awaits_source = conditions.source.awaits_source or is_untried
+    source = replace(conditions.source, awaits_source=awaits_source, late_rows=patience.late_rows)
+    return replace(conditions, source=source)
 
 
 def lesson_of_run(outcome: Outcome) -> Lesson:
@@ -30,7 +32,7 @@ def lesson_of_run(outcome: Outcome) -> Lesson:
     delays = (statement.started - history.waited_since for statement in history.statements if statement.has_rows)
     # Without a restart or a fault at the source, it was the program or the cluster that was slow.
     patience = Patience(late_rows=max([0.0, *delays]) if history.restarts or history.traffic.hits else 0.0)
-    if history.missing_rows and seen.conditions.awaits_source:
+    if history.missing_rows and seen.conditions.source.awaits_source:
         in_vain = _LOST if judgement.verdict is Verdict.LOST else _RIGHT
         patience = replace(patience, waited_in_vain=frozenset([in_vain]))
     return Lesson(patience)
@@ -38,7 +40,7 @@ def lesson_of_run(outcome: Outcome) -> Lesson:
 
 def late_redelivery(search: Search) -> Iterator[Conditions]:
     """Repeat a run that has lost rows without that wait, unless lost rows have been awaited in vain before."""
-    conditions = search.seen.conditions
-    has_skipped_wait = conditions.usual_rows and search.seen.exit.stopped_at and not conditions.awaits_source
+    source = search.seen.conditions.source
+    has_skipped_wait = source.usual_rows and search.seen.exit.stopped_at and not source.awaits_source
     if has_skipped_wait and search.judgement.verdict is Verdict.LOST and _LOST not in search.patience.waited_in_vain:
-        yield replace(search.conditions, awaits_source=True)
+        yield replace(search.conditions, source=replace(search.conditions.source, awaits_source=True))

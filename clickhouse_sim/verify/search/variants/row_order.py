@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from clickhouse_sim.verify.history.schedule import Conditions, Reversal
+from clickhouse_sim.verify.history.conditions import Conditions, Reversal
 from clickhouse_sim.verify.judge.judgement import NOT_FIRED, inconclusive
 from clickhouse_sim.verify.search.variants.knowledge import Outcome, Search
 
@@ -19,7 +19,7 @@ def reversed_order(search: Search) -> Iterator[Conditions]:
     if search.passed and len(search.conditions.schedule) == 1 and seen.hits and seen.history.has_resumed():
         earlier = seen.history.statements[: seen.hits[0].statement.number - 1]
         if any(statement.is_read and statement.reads for statement in earlier):
-            yield replace(search.basis, reversal=Reversal.BEFORE_FAULT)
+            yield replace(search.basis, servers=replace(search.basis.servers, reversal=Reversal.BEFORE_FAULT))
 
 
 def after_reversed_order(search: Search, other: Outcome) -> Outcome:
@@ -39,7 +39,7 @@ def usual_order(search: Search) -> Iterator[Conditions]:
     judgement = search.judgement
     is_explained = judgement.is_due_to_lag or judgement.is_due_to_order
     if judgement.is_wrong and not is_explained and search.seen.history.reordered():
-        yield replace(search.basis, reversal=Reversal.NONE)
+        yield replace(search.basis, servers=replace(search.basis.servers, reversal=Reversal.NONE))
 
 
 def after_usual_order(search: Search, other: Outcome) -> Outcome:
@@ -51,7 +51,7 @@ def as_written(search: Search) -> Iterator[Conditions]:
     """Repeat the run without changes to its queries if the server has refused a changed one."""
     if search.seen.history.refused_rewrite():
         others = tuple(cell for cell in search.conditions.schedule if not cell.fault.changes_result)
-        yield replace(search.basis, schedule=others, reversal=Reversal.NONE)
+        yield replace(search.basis, schedule=others, servers=replace(search.basis.servers, reversal=Reversal.NONE))
 
 
 def after_as_written(search: Search, other: Outcome) -> Outcome:

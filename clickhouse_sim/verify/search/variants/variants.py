@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.search.variants import (
     clock,
     commits,

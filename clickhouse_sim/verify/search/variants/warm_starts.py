@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.search.variants.knowledge import Lesson, Outcome, Patience, Search
 
 _COLD_RESTARTS = 6  # a set of two strings has one order in these and both parents once in 128 verifications
@@ -18,7 +18,7 @@ def cold_start(search: Search) -> Iterator[Conditions]:
     The parents of warm starts have two hash seeds, under which a small set has the same order by chance.
     """
     seen, conditions = search.seen, search.conditions
-    if not (search.passed and seen.exit.saved_seconds) or conditions.is_probe or conditions.variant:
+    if not (search.passed and seen.exit.saved_seconds) or conditions.firing.is_probe or conditions.variant:
         return
     if len(search.patience.cold_restarts | search.patience_of_others.cold_restarts) >= _COLD_RESTARTS:
         return
@@ -26,7 +26,8 @@ def cold_start(search: Search) -> Iterator[Conditions]:
     ineffective = {hit.statement for hit in seen.hits if hit.is_without_effect}
     if any(write not in ineffective and (write.fault or not write.error) for write in writes):
         faults = 1 if seen.history.waited_since else _COLD_FAULTS  # each would wait for the source's lease again
-        yield replace(conditions, schedule=conditions.schedule[-faults:], has_cold_restarts=True)
+        process = replace(conditions.process, has_cold_restarts=True)
+        yield replace(conditions, schedule=conditions.schedule[-faults:], process=process)
 
 
 def lesson_of_cold_start(search: Search, other: Outcome) -> Lesson:

@@ -19,8 +19,8 @@ from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.verify.backends.authority import TRUST_VARIABLES, Authority
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.backends.proxy.backend import ServerBackend
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.observation import Exit
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.options import Options
 from tests.clickhouse_sim.verify.programs import failures, finding
 

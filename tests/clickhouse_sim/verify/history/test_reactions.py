@@ -6,9 +6,10 @@ import pytest
 
 from clickhouse_sim.faults.catalog import FAULTS, Kind
 from clickhouse_sim.verify.history import reactions as module
+from clickhouse_sim.verify.history.conditions import Conditions, StatementConditions
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.reactions import EXIT, PRESUMED, WAIT, reactions
-from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.history.statements import History, Hit
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.statements.description import facts_of
@@ -59,8 +60,10 @@ def check(trace, *, first_threaded=0, status=0, has_used_state=False):
     is_concurrent = lines[0] == "threads"
     history = history_of(line for line in lines if "=>" not in line and line != "threads")
     exit = Exit(status, restarts=history.restarts, has_used_state=has_used_state)
-    conditions = Conditions(is_concurrent=is_concurrent, first_threaded=first_threaded)
-    found = reactions(Observation(conditions, TOPOLOGY, history, exit, Tables({}, {})))
+    conditions = Conditions(
+        statements=StatementConditions(is_concurrent=is_concurrent, first_threaded=first_threaded)
+    )
+    found = reactions(Observation(TOPOLOGY, history, exit, Tables({}, {}), conditions=conditions))
     shown = []
     for cell in (hit.injection for hit in history.hits):
         steps = "; ".join(map(described, found[cell])) if cell in found else "unknown"

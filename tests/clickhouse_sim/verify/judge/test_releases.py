@@ -30,8 +30,8 @@ def releases(monkeypatch):
     used, reset = [], ModelBackend.reset
 
     def recorded(self, conditions, *rest):
-        if conditions.release:
-            used.append(conditions.release)
+        if conditions.servers.release:
+            used.append(conditions.servers.release)
         return reset(self, conditions, *rest)
 
     monkeypatch.setattr(ModelBackend, "reset", recorded)

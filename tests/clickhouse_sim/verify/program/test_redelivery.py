@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from clickhouse_sim.faults.catalog import FAULTS
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, Turn
+from clickhouse_sim.verify.history.conditions import Conditions, SourceConditions
+from clickhouse_sim.verify.history.schedule import Injection, Turn
 from clickhouse_sim.verify.history.statements import History, Hit
 from clickhouse_sim.verify.history.traffic import Exchange, SourceHit
 from clickhouse_sim.verify.history.usual_rows import UsualRows
@@ -39,7 +40,9 @@ def run(monkeypatch, timeout_starts):
         )
         program = SimpleNamespace(driver=driver, add_input=lambda command: added.append(clock.now))
         program.extend = lambda: timeout_starts.append(clock.now)
-        supply = feed.Feed(options, Conditions(**usual | (conditions or {})), history, program)
+        supply = feed.Feed(
+            options, Conditions(source=SourceConditions(**usual | (conditions or {}))), history, program
+        )
         backend = SimpleNamespace(holds=lambda sql: False, catch_up=lambda: None)
         should_stop = daemon.stop_condition(options, backend, history.statements, supply)
         waiting = list(statements)

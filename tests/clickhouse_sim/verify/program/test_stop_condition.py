@@ -12,7 +12,7 @@ from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.history.attempts import Attempt
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.program import daemon

@@ -247,7 +247,7 @@ def test_a_client_that_outlasts_only_short_waits_is_tested_with_those(verify, cl
     wait = firing.Firing._await_next_second
 
     async def outlast_unless_aimed(self, hit):
-        clock.outlasts_client = self._conditions.start_phase is None
+        clock.outlasts_client = self._conditions.clock.start_phase is None
         await wait(self, hit)
 
     monkeypatch.setattr(firing.Firing, "_await_next_second", outlast_unless_aimed)

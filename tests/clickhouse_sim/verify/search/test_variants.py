@@ -11,9 +11,17 @@ import pytest
 from clickhouse_sim.faults.catalog import FAULTS, Kind
 from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.conditions import (
+    BalancerConditions,
+    ClockConditions,
+    Conditions,
+    OtherClientConditions,
+    Reversal,
+    Staleness,
+)
 from clickhouse_sim.verify.history.live_rows import LiveRows
 from clickhouse_sim.verify.history.observation import Exit, Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, Reversal, Staleness
+from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.history.statements import NO_RESPONSE, History, Hit
 from clickhouse_sim.verify.history.tables import Contents, Definition, Roles, Tables
 from clickhouse_sim.verify.history.usual_rows import UsualRows
@@ -47,7 +55,7 @@ def constructed(conditions, change=lambda history, conditions: None):
         history.hits.append(Hit(cell, failed, None, 0, ""))
     rows = Counter() if change(history, conditions) else Counter([("1",)])
     tables = Tables({"default.events": Contents(("id",), {"r1": rows}, Roles())}, {})
-    return Observation(conditions, TOPOLOGY, history, Exit(0, restarts=history.restarts), tables)
+    return Observation(TOPOLOGY, history, Exit(0, restarts=history.restarts), tables, conditions=conditions)
 
 
 def searched(fault, change, **conditions):
@@ -74,11 +82,11 @@ def unseen(history, conditions):
 
 
 def left_early(history, conditions):
-    history.has_left_early = conditions.next_second
+    history.has_left_early = conditions.clock.next_second
 
 
 def stale(history, conditions):
-    if conditions.staleness is not Staleness.NONE:
+    if conditions.lag.staleness is not Staleness.NONE:
         history.statements[-1].stale = {"default.stage": history.statements[:1]}
 
 
@@ -92,7 +100,7 @@ def kills_mutation(history, conditions):
 
 
 def remote_change(history, conditions):
-    history.has_remote_change = not conditions.initiator_executes
+    history.has_remote_change = not conditions.lag.initiator_executes
 
 
 def overtaken(history, conditions):
@@ -153,7 +161,7 @@ def test_a_variant_gets_those_within_it():
 
 
 def test_a_timeout_during_the_wait_is_a_gap_unless_rows_are_wrong():
-    made, judgement = searched("proxy-502-after", left_early, next_second=True)
+    made, judgement = searched("proxy-502-after", left_early, clock=ClockConditions(next_second=True))
     assert (made, judgement.gap) == (["second-chance", "no-wait"], "short-timeout")
 
 
@@ -162,7 +170,7 @@ def test_lag_is_blamed_only_if_the_rows_are_right_without_it(wrong_without_lag, 
     def change(history, conditions):
         stale(history, conditions)
         abandoned(history, conditions)
-        return wrong_without_lag or conditions.staleness is not Staleness.NONE
+        return wrong_without_lag or conditions.lag.staleness is not Staleness.NONE
 
     made, judgement = searched("proxy-504-late", change)
     assert (made, judgement.verdict, judgement.is_due_to_lag) == (["no-lag"], Verdict.LOST, is_due_to_lag)
@@ -170,7 +178,7 @@ def test_lag_is_blamed_only_if_the_rows_are_right_without_it(wrong_without_lag, 
 
 def test_the_order_is_blamed_if_the_rows_are_right_in_the_usual_one():
     def change(history, conditions):
-        history.statements[1].is_reordered = conditions.reversal is not Reversal.NONE
+        history.statements[1].is_reordered = conditions.servers.reversal is not Reversal.NONE
         return history.statements[1].is_reordered
 
     made, judgement = searched("proxy-502", change)
@@ -190,7 +198,7 @@ def test_a_restart_that_cannot_finish_after_reversed_rows_is_no_pass(status, fir
     def observe(conditions, limit):
         made.append(conditions.variant)
         seen = constructed(conditions, resumes)
-        if conditions.reversal is not Reversal.BEFORE_FAULT:
+        if conditions.servers.reversal is not Reversal.BEFORE_FAULT:
             return seen
         if not fires:
             seen.history.hits.clear()
@@ -203,7 +211,11 @@ def test_a_restart_that_cannot_finish_after_reversed_rows_is_no_pass(status, fir
 
 @pytest.mark.parametrize(("waits", "variant"), [(True, "same-second"), (False, "next-second")])
 def test_the_other_second_can_be_the_wrong_one(waits, variant):
-    made, judgement = searched("lost-response", lambda _, given: given.next_second is not waits, next_second=waits)
+    made, judgement = searched(
+        "lost-response",
+        lambda _, given: given.clock.next_second is not waits,
+        clock=ClockConditions(next_second=waits),
+    )
     assert (made, judgement.verdict, judgement.is_due_to_clock) == ([variant], Verdict.LOST, True)
 
 
@@ -211,8 +223,8 @@ def test_a_daemon_that_was_stopped_before_its_retry_gets_longer():
     made, clean = [], constructed(Conditions())
 
     def observe(conditions, limit):
-        made.append((conditions.variant, conditions.backoff))
-        seen = constructed(conditions, lambda history, given: not given.backoff and history.statements.pop())
+        made.append((conditions.variant, conditions.process.backoff))
+        seen = constructed(conditions, lambda history, given: not given.process.backoff and history.statements.pop())
         return replace(seen, exit=Exit(0, stopped_at=float("inf")))
 
     known = Knowledge(clean, Traits(clean, clean), 80.0, Patience())
@@ -240,7 +252,7 @@ def test_a_later_stop_ends_once_another_job_has_found_it_needless(other_needed_i
 
     def observe(conditions, limit):
         nonlocal others
-        if conditions.lingers:
+        if conditions.process.lingers:
             others = replace(known.patience, lingers=other_needed_it)
             if known.is_superseded():
                 raise Superseded
@@ -397,11 +409,17 @@ def test_a_variant_of_a_live_insert_changes_nothing_itself(monkeypatch, variant)
         return constructed(conditions)
 
     def judge(seen, cell):
-        return Judgement(Verdict.LOST) if variant.name == "single-row" and not seen.conditions.live_row else PASSED
+        return (
+            Judgement(Verdict.LOST)
+            if variant.name == "single-row" and not seen.conditions.others.live_row
+            else PASSED
+        )
 
     known = Knowledge(clean, Traits(clean, clean), 80.0, Patience())
     monkeypatch.setattr(experiment, "up_to", lambda name: [guarded(variant, known)] if name == OTHERS else [])
-    conditions = Conditions(live={table: LiveRows(table, {"id": "UInt8"}, (("2",), ("3",)))})
+    conditions = Conditions(
+        others=OtherClientConditions(live={table: LiveRows(table, {"id": "UInt8"}, (("2",), ("3",)))})
+    )
     cell = Injection(FAULTS["live-insert"], 0, 3, table=table)
     _, judgement = Experiment(observe, conditions, known, {}, {}, judge_serially=judge).outcome((cell,))
     assert (made[1:], judgement) == ([variant.name] * (2 if variant.name == "single-row" else 1), PASSED)
@@ -422,8 +440,11 @@ def test_a_variant_changes_nothing_itself(monkeypatch, variant):
 
     known = Knowledge(clean, Traits(clean, clean), 80.0, Patience(waited_in_vain=frozenset([redelivery._RIGHT])))
     monkeypatch.setattr(experiment, "VARIANTS", [guarded(variant, known)])
-    conditions = Conditions(routing="failover", next_second=variant.name != "next-second")
+    conditions = Conditions(
+        balancer=BalancerConditions(routing="failover"),
+        clock=ClockConditions(next_second=variant.name != "next-second"),
+    )
     if variant.name == "late-redelivery":
-        conditions = replace(conditions, usual_rows=UsualRows.of([], []))
+        conditions = replace(conditions, source=replace(conditions.source, usual_rows=UsualRows.of([], [])))
     Experiment(observe, conditions, known, {}, {}).outcome((Injection(FAULTS[fault], 0, 3),))
     assert variant.name in made

@@ -23,7 +23,7 @@ from clickhouse_sim.verify.backends.model.lag.ddl_tasks import DdlTasks, log_of
 from clickhouse_sim.verify.backends.model.lag.downtime import Downtime
 from clickhouse_sim.verify.backends.model.lag.partial_mutation import PartialMutation
 from clickhouse_sim.verify.backends.model.lag.sends import Sends
-from clickhouse_sim.verify.history.schedule import Staleness
+from clickhouse_sim.verify.history.conditions import Staleness
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.injection.lag import LagPolicy, Poll, alters_among
 from coordinator.api import CoordinationError

@@ -66,7 +66,7 @@ class HoldingWrites(Writes):
         else:
             full_name, schema = table.state.full_name, table.state.structure.schema
             route = replace(route, structure=table.state.structure)
-        if self._trial.conditions.within_swap:
+        if self._trial.conditions.others.within_swap:
             route = _without_views_of(self._trial.history.hits[0].statement, route)
         uuids = await self._hold(full_name, route)
         route = replace(route, dependents=tuple(self._followed(each, uuids) for each in route.dependents))

@@ -112,7 +112,9 @@ async def load_dictionaries(trial: Trial, replicas: ReplicaSet) -> None:
     Otherwise a server that missed a reload would load fresh rows on first use. The same applies to those that the
     program creates and then reloads on one server.
     """
-    preloaded = [(database, table) for database, _, table in (n.partition(".") for n in trial.conditions.preloaded)]
+    preloaded = [
+        (database, table) for database, _, table in (n.partition(".") for n in trial.conditions.lag.preloaded)
+    ]
     for name, host in list(replicas.running.items()):
         server, known = host.server, trial.dictionaries.get(name)
         if isinstance(server, RecordingServer) and known != [] and not server.has_loaded_dictionaries:

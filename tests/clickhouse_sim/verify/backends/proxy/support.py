@@ -9,8 +9,8 @@ import pytest
 
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.proxy.backend import ServerBackend
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.observation import Exit
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.reading.connection import CATALOGS, Server
 

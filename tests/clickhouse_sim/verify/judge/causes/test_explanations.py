@@ -9,8 +9,9 @@ import pytest
 from clickhouse_sim.faults.catalog import FAULTS, Kind
 from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.history.attempts import Attempt, Route
+from clickhouse_sim.verify.history.conditions import Conditions, StatementConditions
 from clickhouse_sim.verify.history.observation import Exit, Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.history.statements import NO_RESPONSE, History, Hit
 from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.judge.causes.findings import cause_of, renumbered
@@ -34,8 +35,10 @@ def new_run(roles=None, *, shards=1, is_concurrent=False):
     if roles:
         contents = replace(contents, unmerged=contents)
     tables = Tables(dict.fromkeys(("events", "totals"), contents), {})
-    conditions = Conditions(schedule=(Injection(FAULTS["lost-response"], 1),), is_concurrent=is_concurrent)
-    return Observation(conditions, Topology.uniform(shards, 2), History(), Exit(0), tables)
+    conditions = Conditions(
+        schedule=(Injection(FAULTS["lost-response"], 1),), statements=StatementConditions(is_concurrent=is_concurrent)
+    )
+    return Observation(Topology.uniform(shards, 2), History(), Exit(0), tables, conditions=conditions)
 
 
 def insert(run, status=STORED, *, table="events", in_view=None, key=(), token="", is_async=False, **columns):

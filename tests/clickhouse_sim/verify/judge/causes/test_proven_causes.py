@@ -9,8 +9,8 @@ import pytest
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.coverage import Verdict
+from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.facts import Facts
-from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.judge.causes.findings import cause_of
 from clickhouse_sim.verify.judge.causes.stale_reads import stale_cause
@@ -41,7 +41,11 @@ def read(run, table, replica="r1"):
 
 
 def cause_in_next_second(seen):
-    seen = replace(seen, settled_at=time.time(), conditions=replace(seen.conditions, next_second=True))
+    seen = replace(
+        seen,
+        settled_at=time.time(),
+        conditions=replace(seen.conditions, clock=replace(seen.conditions.clock, next_second=True)),
+    )
     found = [Difference("events", (), (), 1, 1, changed=1)]
     return cause_of(seen, new_run(), Judgement(Verdict.WRONG, None, found, is_due_to_clock=True))
 

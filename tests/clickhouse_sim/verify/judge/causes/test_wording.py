@@ -12,8 +12,9 @@ import pytest
 from clickhouse_sim.faults.catalog import FAULTS, Kind
 from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.conditions import BalancerConditions, Conditions
 from clickhouse_sim.verify.history.observation import Exit, Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.history.statements import History, Hit
 from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.judge.causes import remedies
@@ -77,7 +78,9 @@ def run(topology=REPLICAS, options=OPTIONS[0], *, is_replicated=True, has_view=F
     statement.kind, statement.attempts, history.attempts = Kind.INSERT, [attempt], [attempt]
     contents = Contents(("id", "at"), {copy: Counter([("1", at)])}, Roles())
     tables = Tables(dict.fromkeys([TABLE, *(view.table for view in views)], contents), {})
-    return Observation(Conditions(routing=routing), topology, history, Exit(0), tables)
+    return Observation(
+        topology, history, Exit(0), tables, conditions=Conditions(balancer=BalancerConditions(routing=routing))
+    )
 
 
 def safe_retry(seen, clean=None):

@@ -107,7 +107,7 @@ def test_a_program_that_exits_gets_most_probes_in_one_run_and_short_outages(veri
     assert report.passed
     assert report.starts == sum(seen.exit.restarts + 1 for seen in runs) + 2
     assert report.starts < 0.3 * complete.starts
-    chain, *others = [len(seen.hits) for seen in runs if seen.conditions.is_probe]
+    chain, *others = [len(seen.hits) for seen in runs if seen.conditions.firing.is_probe]
     assert chain == 8 + 10 + 10  # a batch fails no more often in a row than in an outage
     assert len(others) <= 4
 
