@@ -21,9 +21,9 @@ from clickhouse_sim.inspector.sources.snapshot import Node, Row, name_of
 from clickhouse_sim.inspector.syntax import leading_name, storage_clauses, terms, words
 from clickhouse_sim.rehearsal.database_stage import DatabaseStage, Machine
 from clickhouse_sim.rehearsal.facts import Unknown
-from clickhouse_sim.rehearsal.rehearsal import Verdict
 from clickhouse_sim.rehearsal.safety import Safety, objections, statements_of
 from clickhouse_sim.rehearsal.statements import NotRehearsed
+from clickhouse_sim.rehearsal.table import Verdict
 from clickhouse_sim.simulation.world.loop import SimulationError, run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError

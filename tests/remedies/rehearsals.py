@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.rehearsal.database import DatabaseRehearsal
-from clickhouse_sim.rehearsal.rehearsal import Verdict, rehearsals_of
+from clickhouse_sim.rehearsal.table import Verdict, rehearsals_of
 from tests.remedies.console import Console
 from tests.remedies.deployment import IN_DATABASE, TABLE, Deployment
 from tests.remedies.inventory import Harm

@@ -13,8 +13,8 @@ from clickhouse_sim.inspector.diagnosis.remedies.rule import Review, Rule
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.diagnosis.waits import mutation_errors, mutations
 from clickhouse_sim.inspector.sources.source import LiveSource
-from clickhouse_sim.rehearsal.rehearsal import Rehearsal
 from clickhouse_sim.rehearsal.safety import Safety
+from clickhouse_sim.rehearsal.table import Rehearsal
 from tests.remedies import loop
 from tests.remedies.facts import Facts
 from tests.remedies.incidents import INCIDENTS, WITH_DATABASE

@@ -19,7 +19,7 @@ from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.rehearsal.database import DatabaseRehearsal, stalls
 from clickhouse_sim.rehearsal.facts import Unknown
-from clickhouse_sim.rehearsal.rehearsal import Rehearsal, Report, Verdict, rehearsals_of, unshared_report
+from clickhouse_sim.rehearsal.table import Rehearsal, Report, Verdict, rehearsals_of, unshared_report
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.sql.session.session import Session
 from clickhouse_sim.sql.statements.parse import parse_script

@@ -12,8 +12,8 @@ from clickhouse_sim.inspector.diagnosis.remedies.step_lines import step_text
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step
 from clickhouse_sim.rehearsal.database import DatabaseReport, DatabaseRun
 from clickhouse_sim.rehearsal.outcome import Range
-from clickhouse_sim.rehearsal.rehearsal import Report, Run, Verdict
 from clickhouse_sim.rehearsal.safety import Safety
+from clickhouse_sim.rehearsal.table import Report, Run, Verdict
 from clickhouse_sim.terminal.escaping import printable, printable_json
 from replica.protocol.plurals import counted, listed
 

@@ -3,7 +3,7 @@
 import pytest
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.rehearsal.rehearsal import rehearsals_of
+from clickhouse_sim.rehearsal.table import rehearsals_of
 from clickhouse_sim.simulation.scenarios.sql import in_greenlet
 from tests.support.cluster import play
 from tests.support.incidents.registry import incidents

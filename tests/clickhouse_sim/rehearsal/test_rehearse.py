@@ -7,7 +7,7 @@ import pytest
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import save
-from clickhouse_sim.rehearsal.rehearsal import Rehearsal
+from clickhouse_sim.rehearsal.table import Rehearsal
 from replica.protocol.znodes import Host
 from tests.support.inspected import HEAD, Tree, alter, chsim, get, header, merge, mutate
 from tests.support.paths import ROOT

@@ -9,7 +9,7 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
-from clickhouse_sim.rehearsal.rehearsal import rehearsals_of
+from clickhouse_sim.rehearsal.table import rehearsals_of
 from tests.support.inspected import HEAD, NOW, Tree, chsim, get, mutate
 from tests.support.paths import ROOT
 
