@@ -9,7 +9,8 @@ from benchmarks.processes import NotMeasured
 from benchmarks.report import Row, compared
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.sources.snapshot import NO_STAT, Node, ServerReport, Snapshot
-from clickhouse_sim.rehearsal.table import Verdict, rehearsals_of
+from clickhouse_sim.rehearsal.rehearsal import Verdict
+from clickhouse_sim.rehearsal.table import rehearsals_of
 from coordinator.api import Create
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName

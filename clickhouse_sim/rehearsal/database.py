@@ -1,13 +1,11 @@
-"""Run a Replicated database without and with an intervention. As for a table, a cure needs a reproduced stall."""
+"""Rehearse an intervention on one Replicated database, with its log and its table definitions."""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from itertools import pairwise
-from typing import Any
 from urllib.parse import unquote
 
 from clickhouse_sim.access.redaction import HIDDEN
@@ -21,14 +19,21 @@ from clickhouse_sim.inspector.sources.snapshot import Node, Row, name_of
 from clickhouse_sim.inspector.syntax import leading_name, storage_clauses, terms, words
 from clickhouse_sim.rehearsal.database_stage import DatabaseStage, Machine
 from clickhouse_sim.rehearsal.facts import Unknown
+from clickhouse_sim.rehearsal.rehearsal import (
+    CANNOT_SIMULATE,
+    NO_REMEDY,
+    Operator,
+    Rehearsal,
+    Report,
+    Verdict,
+    worst_of,
+)
 from clickhouse_sim.rehearsal.safety import Safety, objections, statements_of
-from clickhouse_sim.rehearsal.statements import NotRehearsed
-from clickhouse_sim.rehearsal.table import Verdict
-from clickhouse_sim.simulation.world.loop import SimulationError, run
+from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
 from replica.api import commands
-from replica.api.errors import ClickHouseError, NotImplementedInModel
+from replica.api.errors import ClickHouseError
 from replica.cluster.database.definition import DatabaseSettings, database_znodes
 from replica.protocol.plurals import listed
 
@@ -37,7 +42,6 @@ ASSUMPTIONS = (
     "The macros {shard} and {replica} of each server are its names in the database.",
 )
 
-_FAILURES = (ClickHouseError, CoordinationError, SimulationError, OSError)
 _NEEDS_ROWS = {"TRUNCATE", "DELETE", "UPDATE", "PARTITION", "MATERIALIZE", "CLEAR", "TTL", "CREATE"}
 _SETTINGS = {setting.name for setting in fields(DatabaseSettings)}
 
@@ -68,22 +72,7 @@ class DatabaseRun:
         return Verdict.NOT_CURED if self.problems or self.failed_step else Verdict.CURED
 
 
-@dataclass(slots=True)
-class DatabaseReport:
-    """The field names are those of the output. The runs are the worst ones."""
-
-    database: str
-    zookeeper_path: str
-    steps: list[Step]
-    seeds: int
-    verdict: Verdict = Verdict.NONE
-    reasons: list[str] = field(default_factory=list)
-    is_reproduced: bool = False
-    without_intervention: DatabaseRun | None = None
-    with_intervention: DatabaseRun | None = None
-    assumptions: Sequence[str] = ASSUMPTIONS
-    is_safe: bool | None = None
-    safety_reasons: Sequence[str] = ()
+DatabaseReport = Report[DatabaseRun]
 
 
 def stalls(diagnosis: Diagnosis, database: Database) -> list[Finding]:
@@ -91,7 +80,7 @@ def stalls(diagnosis: Diagnosis, database: Database) -> list[Finding]:
     return [finding for finding in found if finding and finding.severity in (Severity.ERROR, Severity.UNKNOWN)]
 
 
-class DatabaseRehearsal:
+class DatabaseRehearsal(Rehearsal[DatabaseReport]):
     """One database of a diagnosis whose snapshot has every detail. Steps name a replica by its `host`."""
 
     def __init__(self, diagnosis: Diagnosis, database: Database) -> None:
@@ -113,30 +102,18 @@ class DatabaseRehearsal:
         remedies = dict.fromkeys(finding.steps for finding in self.findings)
         return [step for steps in remedies for step in steps]
 
-    def run(self, steps: Sequence[Step], seeds: int, confirmed: Collection[str] = ()) -> DatabaseReport:
-        report = DatabaseReport(self._name, self.database.path, list(steps), seeds, reasons=list(self._unloadable()))
-        if not report.reasons:
-            try:
-                self._compare(report, confirmed)
-            except _FAILURES as error:
-                reason = (
-                    f"a definition needs a string that snapshots hide ({error})" if HIDDEN in str(error) else error
-                )
-                report.reasons = [f"The database cannot be simulated: {reason}"]
-        if steps:
-            safety = self._safety(report)
-            report.is_safe, report.safety_reasons = safety.is_safe, safety.reasons
-        if report.verdict is Verdict.CURED and not report.is_safe:
-            report.verdict, report.reasons = Verdict.INCONCLUSIVE, list(report.safety_reasons)
-        return report
+    def _new_report(self, steps: Sequence[Step], seeds: int) -> DatabaseReport:
+        return Report(self._name, self.database.path, list(steps), seeds)
 
-    def _safety(self, report: DatabaseReport) -> Safety:
-        """Only the runs can prove it, because any step that lets a replica continue may start a recovery."""
-        worst = report.with_intervention
-        if worst and worst.lost:
-            return Safety(False, ["The steps lose rows."])
-        if not worst or worst.doubts or worst.failed_step:
-            return Safety(None, report.reasons or ["A step fails, so the others were not rehearsed."])
+    def _why_not_simulated(self, error: Exception) -> str:
+        if HIDDEN in str(error):
+            return f"The database cannot be simulated: a definition needs a string that snapshots hide ({error})"
+        return f"The database cannot be simulated: {error}"
+
+    def _safety(self, report: DatabaseReport, by_runs: Safety) -> Safety:
+        """Require safe runs for all steps, because any step that lets a replica continue may start a recovery."""
+        if not by_runs.is_safe:
+            return by_runs
         refusals = objections(self._rule.review(list(map(self._typed, report.steps)), self.database.path))
         return Safety(None, refusals) if refusals else Safety(True)
 
@@ -172,24 +149,28 @@ class DatabaseRehearsal:
                 "running server with --clickhouse; it must list the database in system.database_replicas."
             )
 
-    def _compare(self, report: DatabaseReport, confirmed: Collection[str]) -> None:
+    def _compare(self, report: DatabaseReport, confirmed: Collection[str]) -> Safety:
         machines = list(map(self._machine, self.database.all_replicas))
 
         def runs(steps: Sequence[Step]) -> Iterator[DatabaseRun]:
             for seed in range(1, report.seeds + 1):
                 yield run(self._run(machines, steps, seed, tape := Tape(seed)), tape)
 
-        report.without_intervention = without = max(runs(()), key=lambda found: len(found.doubts))
+        report.without = without = max(runs(()), key=lambda found: len(found.doubts))
         report.is_reproduced = not without.doubts
         if without.doubts or not report.steps:
-            report.reasons = without.doubts or ["There is no safe remedy to propose. Give statements with --sql."]
-            return
-        report.with_intervention = worst = min(
-            runs(report.steps), key=lambda found: list(Verdict).index(found.verdict)
-        )
+            report.reasons = without.doubts or [NO_REMEDY]
+            return Safety(None, report.reasons)
+
+        report.with_steps = worst = worst_of(runs(report.steps))
         report.verdict, report.reasons = worst.verdict, list(worst.doubts)
         if worst.verdict is Verdict.CURED:
             self._require_stored_databases(report, machines, confirmed)
+        if worst.lost:
+            return Safety(False, ["The steps lose rows."])
+        if worst.doubts or worst.failed_step:
+            return Safety(None, report.reasons or ["A step fails, so the others were not rehearsed."])
+        return Safety(True)
 
     def _require_stored_databases(
         self, report: DatabaseReport, machines: list[Machine], confirmed: Collection[str]
@@ -237,7 +218,7 @@ class DatabaseRehearsal:
             async def replay(tape: Tape) -> dict[str, str]:
                 return await DatabaseStage(self._snapshot, self.database, [machine], tape).replay(machine)
 
-            with suppress(*_FAILURES):
+            with suppress(*CANNOT_SIMULATE):
                 machine.tables, machine.is_known = run(replay(tape := Tape(1)), tape), True
         if on_disk := _on_disk(machine):
             stored = machine.tables.items()
@@ -248,17 +229,12 @@ class DatabaseRehearsal:
 
     async def _run(self, machines: list[Machine], steps: Sequence[Step], seed: int, tape: Tape) -> DatabaseRun:
         """Load the database, execute the steps and inspect the result. Without steps, it should show the stall."""
-        result = DatabaseRun(seed)
-
-        def note_bug(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-            if (error := context.get("exception")) and not isinstance(error, ClickHouseError):
-                result.doubts[:] = [f"The model failed with {error!r}. Please report this with the snapshot."]
-
-        asyncio.get_running_loop().set_exception_handler(note_bug)
+        operator = Operator(tape, step_errors=(ClickHouseError, CoordinationError))
         stage = DatabaseStage(self._snapshot, self.database, machines, tape)
         await stage.load()
-        await asyncio.sleep(tape.choose("pause of the operator", range(1, 20)))
-        await _execute(stage, steps, result)
+        await operator.execute(steps, stage.execute)
+        # The list is shared, so that a later bug of the model still rules out a cure.
+        result = DatabaseRun(seed, failed_step=operator.failed_step, doubts=operator.obstacles)
 
         model = await stage.diagnose()
         database = next((other for other in model.databases if other.path == self.database.path), Database(""))
@@ -386,19 +362,6 @@ def _is_copied(stage: DatabaseStage, places: dict[str, dict[str, str]], machine:
     return have_parts(copies, _on_disk(machine)[table])
 
 
-async def _execute(stage: DatabaseStage, steps: Sequence[Step], result: DatabaseRun) -> None:
-    """Execute the steps up to the first that fails or cannot be rehearsed, and record that one in `result`."""
-    for number, step in enumerate(steps, 1):
-        try:
-            await stage.execute(step)
-        except (NotRehearsed, NotImplementedInModel) as reason:
-            result.doubts.append(f"Step {number} cannot be rehearsed: {str(reason).rstrip('.')}.")
-            return
-        except (ClickHouseError, CoordinationError) as error:
-            result.failed_step = f"Step {number} failed: {error}"
-            return
-
-
 def _metadata_text(table: Row) -> str:
     """Convert a row of system.tables. It shows the columns of an Alias, which its definition must not have."""
     query = str(table["create_table_query"]).replace(" ENGINE = Shared", " ENGINE = Replicated")  # as in the cloud
@@ -421,7 +384,7 @@ def _on_disk(machine: Machine) -> dict[str, list[str]]:
 
 
 def _symptoms(diagnosis: Diagnosis, database: Database) -> set[str]:
-    """A failure is the same only with the same error, at the same place in the log."""
+    """Describe each stall. A failure counts as the same only with the same error, at the same place in the log."""
     details = {
         replica.name: f" (code {replica.server.error_code} after entry {replica.log_ptr})"
         for replica in database.replicas

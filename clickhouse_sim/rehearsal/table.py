@@ -1,18 +1,13 @@
-"""Run an incident without and with an intervention, and judge the intervention.
+"""Rehearse an intervention on one replicated table, whose parts are replaced by placeholders.
 
-A cure counts only if the run without it shows every symptom of the real table. Otherwise the model lacks a cause,
-such as state in a server's memory, and loading the snapshot would be mistaken for the cure.
-
-A cure must also hold whatever the snapshot does not show, so it is repeated with each such fact taken to be false.
+A cure must hold whatever the snapshot does not show, so it is repeated with each such fact taken to be false.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from enum import StrEnum
-from typing import Any
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict as Wait
 from clickhouse_sim.inspector.diagnosis.causes import replica_cause
@@ -34,22 +29,29 @@ from clickhouse_sim.rehearsal.incident import Incident, name_in_model
 from clickhouse_sim.rehearsal.intervention import Intervention
 from clickhouse_sim.rehearsal.obstacles import hidden_stops
 from clickhouse_sim.rehearsal.outcome import Outcome, diagnose, outcome_of
+from clickhouse_sim.rehearsal.rehearsal import (
+    NO_REMEDY,
+    Operator,
+    Rehearsal,
+    Report,
+    Verdict,
+    worst_of,
+)
 from clickhouse_sim.rehearsal.safety import Safety, needs_runs, objections, typed
 from clickhouse_sim.rehearsal.stage import PATIENCE_SECONDS, Stage
-from clickhouse_sim.rehearsal.statements import NotRehearsed
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.world.loop import SimulationError, run
+from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
-from replica.api.errors import ClickHouseError, NotImplementedInModel
+from replica.api.errors import ClickHouseError
 from replica.protocol.log_entry import EntryType
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import listed
 from replica.protocol.znodes import checked_replica_name, checked_table_path
 
-# Merges and cleanup change these in any run.
+# Findings about sizes do not count as problems, because merges and cleanup change them in any run.
 _SIZES = ("too-many-parts", "znode-growth")
-# It reports the past. A new loss shows in the rows.
+# This finding reports earlier losses and never ends. A new loss shows in the rows.
 _HISTORY = "parts-were-lost"
 # Remedies leave copies in detached/, which look like lost rows to the inspector. The rehearsal counts the rows.
 _LEFTOVERS = "rows-detached"
@@ -68,22 +70,8 @@ _CONFIGURATIONS = {
 _LATER_WORK = "Later work, such as a new merge, meets no other SYSTEM STOP. Run `chsim check` again."
 
 
-class Verdict(StrEnum):
-    """From the worst to the best."""
-
-    HARMFUL = "rows-lost-or-duplicated"
-    NOT_CURED = "not-cured"
-    NONE = "no-verdict"
-    INCONCLUSIVE = "inconclusive"
-    CURED = "cured"
-
-    @property
-    def exit_code(self) -> int:
-        return {Verdict.CURED: 0, Verdict.NONE: 3, Verdict.INCONCLUSIVE: 3}.get(self, 1)
-
-
 @dataclass(slots=True)
-class Run:
+class TableRun:
     """`failed_step` has the error of the step at which the intervention stopped."""
 
     seed: int
@@ -124,38 +112,26 @@ class OtherCase:
     assumed: str
     otherwise: str
     query: str
-    run: Run
+    run: TableRun
     is_cured: bool
     other_steps: Sequence[Step] = ()
-    other_run: Run | None = None
+    other_run: TableRun | None = None
 
 
 @dataclass(slots=True)
-class Report:
-    """`reasons` explain a missing or inconclusive verdict. `without` and `with_steps` are the worst runs.
+class TableReport(Report[TableRun]):
+    """`confirmed` has a sentence for each fact that the user has settled."""
 
-    `confirmed` has a sentence for each fact that the user has settled.
-    """
-
-    table: str
-    zookeeper_path: str
-    steps: list[Step]
-    seeds: int
-    verdict: Verdict = Verdict.NONE
-    reasons: list[str] = field(default_factory=list)
-    is_reproduced: bool = False
-    without: Run | None = None
-    with_steps: Run | None = None
     other_cases: list[OtherCase] = field(default_factory=list)
     confirmed: list[str] = field(default_factory=list)
-    safety: Safety = field(default_factory=Safety)
 
 
-class Rehearsal:
-    """One table of a diagnosis. It only reads the snapshot."""
+class TableRehearsal(Rehearsal[TableReport]):
+    """`overview` is the diagnosis of everything that the user selected, of which this table may be a part."""
 
-    def __init__(self, waits: Waits, findings: list[Finding]) -> None:
+    def __init__(self, waits: Waits, findings: list[Finding], overview: Diagnosis) -> None:
         self.waits = waits
+        self._overview = overview
         # These still have the steps that the rule refuses, which are worth a rehearsal.
         explanations = explained_causes(waits) if waits.table.path in waits.table.snapshot.nodes else []
         self.explanations = [each for each, _ in explanations if each.verdict is not Wait.WAITING]
@@ -163,6 +139,10 @@ class Rehearsal:
         self._sizes = [
             found for found in findings if found.zookeeper_path == waits.table.path and found.kind in _SIZES
         ]
+
+    @property
+    def has_problem(self) -> bool:
+        return bool(self.findings or self.explanations)
 
     @property
     def is_misconfigured(self) -> bool:
@@ -179,30 +159,21 @@ class Rehearsal:
         return list(_started_once([self._on_replica(step) for steps in dict.fromkeys(remedies) for step in steps]))
 
     def _on_replica(self, step: Step) -> Step:
-        """Where shards use the same replica names, a step names its server by the URL."""
+        """Return the step with its replica's name. It has the server's URL where shards use the same names."""
         holdings = self.waits.rule.inventory.groups.get(self.waits.table.path, ())
         name = next((holding.replica_name for holding in holdings if holding.label == step.replica), step.replica)
         return replace(step, replica=name)
 
-    def run(self, steps: Sequence[Step], seeds: int, confirmed: Collection[str] = ()) -> Report:
-        """`confirmed` has the kinds or labels of the facts that are known to hold."""
+    def _new_report(self, steps: Sequence[Step], seeds: int) -> TableReport:
         table = self.waits.table
-        steps = [typed(step, table, name_in_model(table), self._remedy_steps()) for step in steps]
-        report = Report(table.name, table.path, list(steps), seeds, reasons=list(self._unloadable()))
-        try:
-            by_runs = Safety(None, report.reasons) if report.reasons else self._compare(report, confirmed)
-        except (ClickHouseError, CoordinationError, SimulationError, OSError) as error:
-            report = Report(table.name, table.path, list(steps), seeds)
-            report.reasons = [f"The table cannot be simulated: {error}"]
-            by_runs = Safety(None, report.reasons)
-        if steps:
-            report.safety = self._safety(report, by_runs)
-        if report.verdict is Verdict.CURED and not report.safety.is_safe:
-            report.verdict, report.reasons = Verdict.INCONCLUSIVE, list(report.safety.reasons)
-        return report
+        typed_steps = [typed(step, table, name_in_model(table), self._remedy_steps()) for step in steps]
+        return TableReport(table.name, table.path, typed_steps, seeds)
 
-    def _safety(self, report: Report, by_runs: Safety) -> Safety:
-        """Combine what the runs show with the rule of `chsim check`."""
+    def _why_not_simulated(self, error: Exception) -> str:
+        return f"The table cannot be simulated: {error}"
+
+    def _safety(self, report: TableReport, by_runs: Safety) -> Safety:
+        """Steps that the rule accepts and that rely on no copy of a part are safe, unless a run contradicts it."""
         if by_runs.is_safe is False:
             return by_runs
         if refusals := objections(self.waits.rule.review(report.steps, self.waits.table.path)):
@@ -212,11 +183,11 @@ class Rehearsal:
             return by_runs
         return Safety(True)
 
-    def _compare(self, report: Report, confirmed: Collection[str]) -> Safety:
-        """Fill in the runs and the verdict, and return what the runs show about safety.
+    def _compare(self, report: TableReport, confirmed: Collection[str]) -> Safety:
+        """Run the table without the steps, with them, and again for each fact that they rely on.
 
-        The table runs without the steps, with them, and again for each fact that they rely on. For example, a cure
-        that starts r2 is repeated with the disk of r2 empty. If that run is no cure, the verdict is inconclusive.
+        For example, a cure that starts r2 is repeated with the disk of r2 empty. If that run is no cure, the verdict
+        is inconclusive.
         """
         incident, seeds = self._incident(report.steps), range(1, report.seeds + 1)
         self._reproduce(report, incident, seeds)
@@ -225,7 +196,7 @@ class Rehearsal:
             return Safety()
 
         runs = [self._play(incident, report.steps, seed) for seed in seeds]
-        report.with_steps = worst = _worst(runs)
+        report.with_steps = worst = worst_of(runs)
         if report.is_reproduced:
             report.verdict = worst.verdict
         if worst.verdict is Verdict.NONE:
@@ -248,38 +219,44 @@ class Rehearsal:
         dangers = [danger for case in cases if (danger := _danger(case))]
         return Safety(None, [*dangers, *safety.reasons]) if dangers else safety
 
-    def _reproduce(self, report: Report, incident: Incident, seeds: range) -> None:
+    def _reproduce(self, report: TableReport, incident: Incident, seeds: range) -> None:
         """Run the incident without steps. It counts as reproduced only if every seed shows the stall."""
         runs = (self._play(incident, None, seed) for seed in seeds)
         report.without = min(runs, key=lambda run: run.is_complete)
         report.is_reproduced = report.without.is_complete
         report.reasons = [] if report.is_reproduced else report.without.doubts
 
-    def _run_with_known_damage(self, report: Report, seeds: range) -> Run:
+    def _run_with_known_damage(self, report: TableReport, seeds: range) -> TableRun:
         """Repeat the steps with the copies damaged that are known to be. A failure replaces the report's cure."""
         case = self._other_case(Fact(Unknown.REMAINING_PARTS, ""), report.steps, seeds)
         if report.verdict is Verdict.CURED and not case.is_cured:
             report.with_steps, report.verdict, report.reasons = case.run, case.run.verdict, case.run.doubts
         return case.run
 
-    def _unknown_facts(self, runs: Sequence[Run]) -> list[Fact]:
+    def _unknown_facts(self, runs: Sequence[TableRun]) -> list[Fact]:
         """Return, once each, the facts that the runs rely on and that the snapshot does not show."""
         of_steps = (fact for run in runs for fact in run.facts)
         return list(dict.fromkeys([*of_steps, *self._unread_disks(), *self._other_stops()]))
 
     def _why_no_steps(self) -> str:
+        symptoms = (symptom for cause in self._overview.root_causes() if cause.steps for symptom in cause.also)
+        if any(symptom.zookeeper_path == self.waits.table.path for symptom in symptoms):  # as of a lost volume
+            return "The steps that `chsim check` prints cover more than this table, so they are not rehearsed."
         if any(found.alternatives for found in self.findings):
             return (
                 "There is no safe remedy without more facts. `chsim check` says which, and has steps for each case."
             )
-        return "There is no safe remedy to propose. Give statements with --sql."
+        return NO_REMEDY
 
     def _remedy_steps(self) -> set[Step]:
         steps = {step for found in self.findings for choice in found.alternatives for step in choice.steps}
         return set(map(self._on_replica, steps.union(*(found.steps for found in self.findings))))
 
     def _unread_disks(self) -> Iterator[Fact]:
-        """Any step that removes a copy of a part relies on the other copies."""
+        """Yield a fact for each running replica whose parts were not read.
+
+        A step that removes a copy of a part relies on the other copies, so this matters from two holders on.
+        """
         holders = [replica for replica in self.waits.table.replicas if replica.registered]
         if len(holders) < 2:
             return
@@ -288,13 +265,15 @@ class Rehearsal:
                 yield Fact(Unknown.LOADED_PARTS, replica.name)
 
     def _other_stops(self) -> Iterator[Fact]:
-        """They are one fact, because a cure has to start each one that it needs."""
+        """Yield one fact for all stops that the snapshot may hide, because a cure must start each that it needs."""
         if names := _unique([name for name, _ in hidden_stops(self.waits)]):
             waiting = (found.replica for found in self.explanations if found.cause in STOP_KINDS)
             yield Fact(Unknown.OTHER_STOPS, next(waiting, names[0]), listed(names, len(names)))
 
     def _other_case(self, fact: Fact, steps: Sequence[Step], seeds: range) -> OtherCase:
-        def is_cure(found: Run) -> bool:
+        """Repeat the steps with the fact taken to be false, and keep the worst run."""
+
+        def is_cure(found: TableRun) -> bool:
             if fact.kind in _SECOND_FAULTS:
                 return found.is_complete and not found.outcome.harms_rows
             return found.verdict is Verdict.CURED
@@ -311,10 +290,10 @@ class Rehearsal:
             )
             if rebuild := next((choice.steps for found in detached for choice in found.alternatives), None):
                 runs = (self._play(incident, rebuild, seed) for seed in seeds)
-                return replace(case, other_steps=rebuild, other_run=_worst(runs))
+                return replace(case, other_steps=rebuild, other_run=worst_of(runs))
         return case
 
-    def record(self, report: Report) -> Recording:
+    def record(self, report: TableReport) -> Recording:
         """Repeat the report's last run for a timeline."""
         incident, chosen = self._incident(report.steps), report.with_steps or report.without
         recording = Recording()
@@ -353,38 +332,25 @@ class Rehearsal:
 
     def _play(
         self, incident: Incident, steps: Sequence[Step] | None, seed: int, recording: Recording | None = None
-    ) -> Run:
+    ) -> TableRun:
         tape = Tape(seed)
         return run(self._run(incident, steps, seed, tape, recording), tape)
 
     async def _run(
         self, incident: Incident, steps: Sequence[Step] | None, seed: int, tape: Tape, recording: Recording | None
-    ) -> Run:
+    ) -> TableRun:
         """Load the incident, execute the steps and inspect the result. Without steps, it should show the stall."""
-        obstacles: list[str] = []  # why the run proves nothing about the real table
-
-        def note_bug(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-            # Inconsistent znodes cause ClickHouse's own errors. Any other exception is a fault of the model.
-            if (error := context.get("exception")) and not isinstance(error, ClickHouseError):
-                obstacles.append(f"The model failed with {error!r}. Please report this with the snapshot.")
-
-        asyncio.get_running_loop().set_exception_handler(note_bug)
-        stage, failed = Stage(incident, tape, recording), ""
+        operator = Operator(tape, step_errors=(ClickHouseError, CoordinationError, OSError))
+        stage = Stage(incident, tape, recording)
         await stage.load()
         intervention = Intervention(stage)
-        await asyncio.sleep(tape.choose("pause of the operator", range(1, 20)))
-        for number, step in enumerate(steps or (), 1):
-            try:
-                await intervention.execute(step)
-            except (NotRehearsed, NotImplementedInModel) as reason:
-                obstacles.append(f"Step {number} cannot be rehearsed: {str(reason).rstrip('.')}.")
-                break
-            except (ClickHouseError, CoordinationError, OSError) as error:
-                failed = f"Step {number} failed: {error}"
-                intervention.doubts.append(f"Step {number} failed, so the intervention was not rehearsed to its end.")
-                if any(map(needs_runs, (steps or ())[number:])):
-                    intervention.row_doubts.append(intervention.doubts[-1])
-                break
+        await operator.execute(steps or (), intervention.execute)
+        obstacles, failed = operator.obstacles, operator.failed_step
+        if steps and failed:
+            doubt = f"Step {operator.failed_number} failed, so the intervention was not rehearsed to its end."
+            intervention.doubts.append(doubt)
+            if any(map(needs_runs, steps[operator.failed_number :])):
+                intervention.row_doubts.append(doubt)
 
         model = await _final_diagnosis(stage)
         findings = _problems(model.findings(), incident.table.path)
@@ -405,7 +371,7 @@ class Rehearsal:
         row_doubts = [*obstacles, *intervention.row_doubts]
         if intervention.may_remove_copies and not failed:
             row_doubts += doubts  # a step that removes a copy relies on the earlier steps having worked
-        return Run(
+        return TableRun(
             seed=seed,
             outcome=outcome,
             failed_step=failed,
@@ -461,11 +427,12 @@ class Rehearsal:
         yield from (each.kind for each in self.findings if each.kind not in covered)
 
 
-def rehearsals_of(diagnosis: Diagnosis) -> list[Rehearsal]:
+def rehearsals_of(diagnosis: Diagnosis, overview: Diagnosis | None = None) -> list[TableRehearsal]:
+    """Return a rehearsal for each table, also for one whose znodes are lost."""
     findings = diagnosis.findings()
     restores = (restore for restore in diagnosis.restores if restore.path not in diagnosis.snapshot.tables)
     lost = (Waits(_without_znodes(restore), 0, diagnosis.rule) for restore in restores)
-    return [Rehearsal(waits, findings) for waits in (*diagnosis.waits, *lost)]
+    return [TableRehearsal(waits, findings, overview or diagnosis) for waits in (*diagnosis.waits, *lost)]
 
 
 def _without_znodes(restore: Restore) -> Table:
@@ -476,11 +443,11 @@ def _without_znodes(restore: Restore) -> Table:
     return Table(restore.path, restore.rule.inventory.snapshot, replicas)
 
 
-def unshared_report(finding: Finding, steps: Sequence[Step], seeds: int) -> Report:
+def unshared_report(finding: Finding, steps: Sequence[Step], seeds: int) -> TableReport:
     """Return the report for copies of a table that have no znodes here, such as non-replicated ones."""
     reasons = [_CONFIGURATIONS[finding.kind]]
     safety = Safety(None, reasons) if steps else Safety()
-    return Report(finding.table, finding.zookeeper_path, list(steps), seeds, reasons=reasons, safety=safety)
+    return TableReport(finding.table, finding.zookeeper_path, list(steps), seeds, reasons=reasons, safety=safety)
 
 
 async def _final_diagnosis(stage: Stage) -> Diagnosis:
@@ -495,17 +462,16 @@ async def _final_diagnosis(stage: Stage) -> Diagnosis:
 
 
 def _differing_part(table: Table) -> PartName | None:
-    """A placeholder has the rows of its block numbers, so two parts of one name would be taken to be equal."""
+    """Return a part that has different row counts on two replicas.
+
+    A placeholder has the rows of its block numbers, so the model would take the two copies to be equal.
+    """
     counts: dict[PartName, int] = {}
     parts = (item for replica in table.replicas if replica.server for item in replica.server.active_parts.items())
     return next((part for part, row in parts if counts.setdefault(part, row["rows"]) != row["rows"]), None)
 
 
-def _worst(runs: Iterable[Run]) -> Run:
-    return min(runs, key=lambda run: list(Verdict).index(run.verdict))
-
-
-def _qualify_cure(report: Report, cure: Run, facts: Sequence[Fact], cases: list[OtherCase]) -> None:
+def _qualify_cure(report: TableReport, cure: TableRun, facts: Sequence[Fact], cases: list[OtherCase]) -> None:
     """Record what the cure assumes, and make it inconclusive if it fails in one of the other cases."""
     report.other_cases = cases
     failed = [case for case in cases if not case.is_cured]
@@ -518,7 +484,7 @@ def _qualify_cure(report: Report, cure: Run, facts: Sequence[Fact], cases: list[
 
 
 def _started_once(steps: Sequence[Step]) -> Iterator[Step]:
-    """The remedies of several stops overlap. A SYSTEM START is repeated only after a SYSTEM STOP."""
+    """Leave out a repeated SYSTEM START, since the remedies of several stops overlap. One after a STOP stays."""
     started: set[Step] = set()
     for step in steps:
         if step not in started:
@@ -539,7 +505,7 @@ def _with_lost_rows(names: Sequence[str], incident: Incident, outcome: Outcome) 
     return tuple(name for name in names if (part := decode_part(name)) and lost & set(incident.blocks.rows(part)))
 
 
-def _safety_of(runs: Sequence[Run], report: Report) -> Safety:
+def _safety_of(runs: Sequence[TableRun], report: TableReport) -> Safety:
     """Judge the runs in which every unknown fact is favorable."""
     if harmful := next((run for run in runs if run.is_complete and run.outcome.harms_rows), None):
         effect = "duplicate" if harmful.outcome.duplicated else "lose"
@@ -554,7 +520,7 @@ def _safety_of(runs: Sequence[Run], report: Report) -> Safety:
     return Safety(None, doubts) if doubts else Safety(True)
 
 
-def _has_lost_rows(report: Report) -> bool:
+def _has_lost_rows(report: TableReport) -> bool:
     return bool(report.with_steps and report.with_steps.outcome.lost)
 
 
@@ -583,7 +549,10 @@ def _problem_label(finding: Finding) -> str:
 
 
 def _subject(entry: DecodedEntry) -> str:
-    """An entry gets another name when it is copied from the log, and a merge can become a fetch."""
+    """Return what identifies an entry in both the snapshot and the model: its part, or else its type.
+
+    Its znode gets another name when it is copied from the log, and a merge can become a fetch.
+    """
     part = entry.entry and with_full_range(entry.entry).new_part
     return str(part or entry.type or entry.znode)
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from clickhouse_sim.rehearsal.table import Verdict
+from clickhouse_sim.rehearsal.rehearsal import Verdict
 
 
 class Outcome(StrEnum):

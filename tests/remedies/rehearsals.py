@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 from clickhouse_sim.rehearsal.database import DatabaseRehearsal
-from clickhouse_sim.rehearsal.table import Verdict, rehearsals_of
+from clickhouse_sim.rehearsal.rehearsal import Verdict
+from clickhouse_sim.rehearsal.table import rehearsals_of
 from tests.remedies.console import Console
 from tests.remedies.deployment import IN_DATABASE, TABLE, Deployment
 from tests.remedies.inventory import Harm
@@ -88,7 +89,7 @@ def compare_rehearsals(first: Round, result: Result) -> None:
         if steps := rehearsal.proposed_steps():
             report = rehearsal.run(steps, 1)
             result.rehearsals.append(verdict := report.verdict)
-            if report.is_safe:
+            if report.safety.is_safe:
                 _require_no_harm(database.path, first.harms[database.path], result)
             if verdict is Verdict.HARMFUL or (verdict is Verdict.NOT_CURED and not first.unwell):
                 raise Wrong(Outcome.OTHER_WRONG, f"rehearsal: {verdict} for the database, which was cured")

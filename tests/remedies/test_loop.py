@@ -14,7 +14,7 @@ from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.diagnosis.waits import mutation_errors, mutations
 from clickhouse_sim.inspector.sources.source import LiveSource
 from clickhouse_sim.rehearsal.safety import Safety
-from clickhouse_sim.rehearsal.table import Rehearsal
+from clickhouse_sim.rehearsal.table import TableRehearsal
 from tests.remedies import loop
 from tests.remedies.facts import Facts
 from tests.remedies.incidents import INCIDENTS, WITH_DATABASE
@@ -232,8 +232,8 @@ def test_a_restore_of_two_shards_with_views(seed):
 
 
 def test_a_false_safe_is_caught(monkeypatch):
-    monkeypatch.setattr(Rehearsal, "proposed_steps", lambda self: [TRUNCATE])
-    monkeypatch.setattr(Rehearsal, "_safety", lambda self, report, by_runs: Safety(True))
+    monkeypatch.setattr(TableRehearsal, "proposed_steps", lambda self: [TRUNCATE])
+    monkeypatch.setattr(TableRehearsal, "_safety", lambda self, report, by_runs: Safety(True))
     assert play(37, "local", NO_INCIDENT).reason.startswith("false safe")
 
 

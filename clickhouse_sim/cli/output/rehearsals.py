@@ -6,14 +6,16 @@ import json
 import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
+from typing import Any
 
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.remedies.step_lines import step_text
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step
-from clickhouse_sim.rehearsal.database import DatabaseReport, DatabaseRun
+from clickhouse_sim.rehearsal.database import ASSUMPTIONS, DatabaseReport, DatabaseRun
 from clickhouse_sim.rehearsal.outcome import Range
+from clickhouse_sim.rehearsal.rehearsal import Report, Verdict
 from clickhouse_sim.rehearsal.safety import Safety
-from clickhouse_sim.rehearsal.table import Report, Run, Verdict
+from clickhouse_sim.rehearsal.table import TableReport, TableRun
 from clickhouse_sim.terminal.escaping import printable, printable_json
 from replica.protocol.plurals import counted, listed
 
@@ -23,7 +25,7 @@ _STEPS_IN_BRIEF = 7
 _REASONS_IN_BRIEF = 3
 
 
-def headline(report: Report) -> str:
+def headline(report: TableReport) -> str:
     if report.verdict is Verdict.HARMFUL and report.with_steps:
         outcome = report.with_steps.outcome
         harms = []
@@ -35,7 +37,7 @@ def headline(report: Report) -> str:
     return report.verdict.replace("-", " ").upper()
 
 
-def summary(report: Report) -> str:
+def summary(report: TableReport) -> str:
     if report.verdict is Verdict.NONE or report.with_steps is None:
         return " ".join(report.reasons)
     if report.verdict is Verdict.INCONCLUSIVE:
@@ -51,7 +53,7 @@ def summary(report: Report) -> str:
     return f"The intervention {'ends' if outcome.is_cured else 'does not end'} the stall, and the rows are wrong."
 
 
-def _open_questions(report: Report) -> Iterator[str]:
+def _open_questions(report: TableReport) -> Iterator[str]:
     failed = [case for case in report.other_cases if not case.is_cured]
     if report.safety.is_safe:
         yield "The steps harm no intact row in any of these cases, but may not be enough."
@@ -65,17 +67,17 @@ def _open_questions(report: Report) -> Iterator[str]:
     yield f"If the results rule out these cases, repeat the rehearsal with {' '.join(options)}"
 
 
-def print_rehearsal(report: Report, *, as_json: bool, with_details: bool) -> None:
+def print_rehearsal(report: TableReport, *, as_json: bool, with_details: bool) -> None:
     if as_json:
         write(printable_json(json.dumps(_document(report), indent=2)) + "\n")
         return
-    subject = f"{report.table}, given the confirmed facts" if report.confirmed else report.table
+    subject = f"{report.name}, given the confirmed facts" if report.confirmed else report.name
     if report.safety.is_safe and not with_details:
         _write_brief([*_brief_verdict(report), *_answer(report.safety, subject, report.steps)], report.steps)
         return
     lines = [f"{headline(report)}. {summary(report)}", *_answer(report.safety, subject, report.steps), ""]
-    place = "" if report.zookeeper_path in ("", report.table) else f" ({report.zookeeper_path})"
-    lines += [f"Table {report.table}{place}"]
+    place = "" if report.zookeeper_path in ("", report.name) else f" ({report.zookeeper_path})"
+    lines += [f"Table {report.name}{place}"]
     if report.without:
         lines += ["", "Without intervention:", *_run(report.without)]
     if report.steps:
@@ -95,37 +97,35 @@ def print_rehearsal(report: Report, *, as_json: bool, with_details: bool) -> Non
 
 def print_database_rehearsal(report: DatabaseReport, *, as_json: bool, with_details: bool) -> None:
     if as_json:
-        steps = [step.record() for step in report.steps]
-        document = {"exit_code": report.verdict.exit_code, **asdict(replace(report, steps=[])), "steps": steps}
-        write(printable_json(json.dumps(document, indent=2)) + "\n")
+        write(printable_json(json.dumps(_database_document(report), indent=2)) + "\n")
         return
     conclusion = {
         Verdict.CURED: f"CURED. The replicas follow the log and lose no rows with {counted(report.seeds, 'seed')}.",
         Verdict.HARMFUL: "ROWS LOST. The database no longer has rows of which no other copy is known.",
     }.get(report.verdict, f"{report.verdict.replace('-', ' ').upper()}.")
-    conclusion = " ".join([conclusion, *(each for each in report.reasons if each not in report.safety_reasons)])
-    answer = _answer(Safety(report.is_safe, report.safety_reasons), report.database, report.steps)
-    if report.is_safe and report.with_intervention and not with_details:
-        remaining = report.with_intervention.problems
+    conclusion = " ".join([conclusion, *(each for each in report.reasons if each not in report.safety.reasons)])
+    answer = _answer(report.safety, report.name, report.steps)
+    if report.safety.is_safe and report.with_steps and not with_details:
+        remaining = report.with_steps.problems
         if remaining:
             conclusion += f" It still has {listed(remaining)}."
         _write_brief([conclusion, *answer], report.steps)
         return
-    lines = [conclusion, *answer, "", f"Database {report.database} ({report.zookeeper_path})"]
-    if report.without_intervention:
+    lines = [conclusion, *answer, "", f"Database {report.name} ({report.zookeeper_path})"]
+    if report.without:
         lines += [
             "",
             "Without intervention:",
-            *_fields({"Findings": report.without_intervention.problems or ["none"]}),
+            *_fields({"Findings": report.without.problems or ["none"]}),
         ]
     if report.steps:
         lines += ["", "Intervention:", *_numbered(report.steps)]
-    if report.with_intervention:
+    if report.with_steps:
         lines += [
             "",
             "With it:",
-            *_database_run(report.with_intervention),
-            *_fields({"Assumed": [*report.assumptions]}),
+            *_database_run(report.with_steps),
+            *_fields({"Assumed": list(ASSUMPTIONS)}),
         ]
     write(printable("\n".join([*lines, ""])))
 
@@ -141,7 +141,7 @@ def _answer(safety: Safety, subject: str, steps: Sequence[Step]) -> list[str]:
     return [" ".join(["Do not run them.", *safety.reasons])]
 
 
-def _brief_verdict(report: Report) -> list[str]:
+def _brief_verdict(report: TableReport) -> list[str]:
     if report.verdict is Verdict.CURED:
         return [f"CURED. The stall ends with {counted(report.seeds, 'seed')}."]
     if report.verdict is Verdict.INCONCLUSIVE:
@@ -179,8 +179,32 @@ def _database_run(run: DatabaseRun) -> Iterator[str]:
     )
 
 
-def _document(report: Report) -> dict[str, object]:
-    def run(each: Run | None) -> dict[str, object] | None:
+def _common_fields(report: Report[Any]) -> dict[str, object]:
+    return {
+        "verdict": report.verdict,
+        "exit_code": report.verdict.exit_code,
+        "is_safe": report.safety.is_safe,
+        "safety_reasons": report.safety.reasons,
+        "zookeeper_path": report.zookeeper_path,
+        "seeds": report.seeds,
+        "is_reproduced": report.is_reproduced,
+        "reasons": report.reasons,
+        "steps": [step.record() for step in report.steps],
+    }
+
+
+def _database_document(report: DatabaseReport) -> dict[str, object]:
+    return {
+        **_common_fields(report),
+        "database": report.name,
+        "without_intervention": report.without and asdict(report.without),
+        "with_intervention": report.with_steps and asdict(report.with_steps),
+        "assumptions": ASSUMPTIONS,
+    }
+
+
+def _document(report: TableReport) -> dict[str, object]:
+    def run(each: TableRun | None) -> dict[str, object] | None:
         if each is None:
             return None
         return {
@@ -191,16 +215,8 @@ def _document(report: Report) -> dict[str, object]:
         }
 
     return {
-        "verdict": report.verdict,
-        "exit_code": report.verdict.exit_code,
-        "is_safe": report.safety.is_safe,
-        "safety_reasons": report.safety.reasons,
-        "table": report.table,
-        "zookeeper_path": report.zookeeper_path,
-        "seeds": report.seeds,
-        "is_reproduced": report.is_reproduced,
-        "reasons": report.reasons,
-        "steps": [step.record() for step in report.steps],
+        **_common_fields(report),
+        "table": report.name,
         "without_intervention": run(report.without),
         "with_intervention": run(report.with_steps),
         "confirmed": report.confirmed,
@@ -220,7 +236,7 @@ def _document(report: Report) -> dict[str, object]:
     }
 
 
-def _run(run: Run) -> Iterator[str]:
+def _run(run: TableRun) -> Iterator[str]:
     outcome = run.outcome
     fields = {
         "Error": [run.failed_step] if run.failed_step else [],

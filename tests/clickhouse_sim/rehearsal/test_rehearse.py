@@ -7,7 +7,7 @@ import pytest
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Step, Type
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import save
-from clickhouse_sim.rehearsal.table import Rehearsal
+from clickhouse_sim.rehearsal.table import TableRehearsal
 from replica.protocol.znodes import Host
 from tests.support.inspected import HEAD, Tree, alter, chsim, get, header, merge, mutate
 from tests.support.paths import ROOT
@@ -349,7 +349,7 @@ def test_each_start_is_proposed_once(rehearse):
 
 def test_a_repeated_start_hides_no_proposed_step(rehearse, monkeypatch):
     start, fetch = Step(Type.START_SERVER, "r1"), Step(Type.START_FETCHES, "r2", ("db", "t"))
-    monkeypatch.setattr(Rehearsal, "proposed_steps", lambda self: [fetch, start, fetch])
+    monkeypatch.setattr(TableRehearsal, "proposed_steps", lambda self: [fetch, start, fetch])
     tree = Tree().parts("r1", "all_1_1_0").stop("r1").queue("r2", get("all_1_1_0"))
     report = rehearse(tree, "--start", "r1", "--start", "r1")
     assert [step["replica"] for step in report["steps"]] == ["r1", "r2", "r2"]
