@@ -14,7 +14,6 @@ from clickhouse_sim.inspector.diagnosis.remedies.steps import STARTS, Effect, St
 from clickhouse_sim.inspector.model.database_servers import may_replicate_ddl
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName
-from clickhouse_sim.inspector.syntax import unquoted, words
 from clickhouse_sim.sql.session.session import Session
 from clickhouse_sim.sql.statements.alter.mutations import KillMutations
 from clickhouse_sim.sql.statements.parse import Statement, parse_script
@@ -107,11 +106,9 @@ def _step_of(statement: Statement, table: Table, name: TableName) -> Step | None
 
 
 def _kill(statement: KillMutations, table: Table, name: TableName) -> Step | None:
-    """Recognize a condition that only joins equalities by AND, and names the table."""
-    tokens = [word for word in words(statement.query.sql.partition("WHERE")[2]) if word not in ("(", ")")]
-    given = dict(zip(tokens[::4], map(unquoted, tokens[2::4]), strict=False))
-    is_plain = set(tokens[1::4]) == {"="} and set(tokens[3::4]) <= {"AND"} and not statement.of_moves
-    if not is_plain or (given.get("database"), given.get("table")) != name:
+    """Return the step for a KILL MUTATION that names this table. Any other may kill mutations of other tables."""
+    given = statement.equalities
+    if given is None or statement.of_moves or (given.get("database"), given.get("table")) != name:
         return None
     only = table.mutations[0].id if len(table.mutations) == 1 else ""
     return Step(Type.KILL_MUTATION, name=given.get("mutation_id", only))

@@ -68,6 +68,12 @@ CASES = [
     (read(), "KILL MUTATION WHERE database = 'db'", DECIDES),
     (read(), f"{KILL} or 1", DECIDES),
     (read(), KILL.replace("AND", "AND NOT"), DECIDES),
+    (read(), "KILL MUTATION WHERE (`database` == 'db') and (table = 't' AND is_done = 0)", NEEDS_RUNS),
+    (read(), f"{KILL} AND 0", DECIDES),
+    (read(), f"{KILL} AND table = 'other'", DECIDES),
+    (read(), KILL.replace("WHERE", "WHERE table = 'other' AND"), DECIDES),
+    (read(), KILL.replace("'t'", "t"), DECIDES),
+    (read(), KILL.replace("MUTATION", "PART_MOVE_TO_SHARD"), DECIDES),
     # A stop may hold back a wrong deletion.
     (read().mutation(), "SYSTEM START MERGES t", HELD),
     (read().mutation(), RESUME_MUTATIONS, HELD),

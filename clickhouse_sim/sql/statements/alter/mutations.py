@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql.query.results.answer import Answer
@@ -40,12 +40,14 @@ _MOVE_COLUMNS = ("kill_status", "database", "table", "task_name", "task_uuid", "
 class KillMutations:
     """`query` selects from system.mutations or, with `of_moves`, from system.part_moves_between_shards.
 
-    With `test`, nothing is killed.
+    With `test`, nothing is killed. If the condition only joins terms `column = literal` by AND, `equalities` has
+    the value of each of these columns as text. For any other condition it is None.
     """
 
     query: Query
     test: bool
     of_moves: bool = False
+    equalities: Mapping[str, str] | None = None
 
     @property
     def columns(self) -> tuple[str, ...]:
@@ -72,7 +74,26 @@ def parse_kill(tree: Node, context: Context) -> KillMutations:
         )
     table, columns = ("part_moves_between_shards", _MOVE_COLUMNS) if of_moves else ("mutations", KILL_COLUMNS)
     select = f"SELECT {', '.join(columns[1:])} FROM system.{table} WHERE {to_sql(tree['where_expression'])}"
-    return KillMutations(query_of(parse(select), context), bool(tree.get("test")), of_moves)
+    equalities = _equalities(tree["where_expression"])
+    return KillMutations(query_of(parse(select), context), bool(tree.get("test")), of_moves, equalities)
+
+
+def _equalities(condition: Node) -> dict[str, str] | None:
+    """Return `KillMutations.equalities`. Two values for one column give None, because no row has both."""
+    found: dict[str, str] = {}
+    pending = [condition]
+    while pending:
+        term = pending.pop()
+        match term["type"], term.get("name"), children(term, "arguments"):
+            case "Function", "and", operands:
+                pending += operands
+            case "Function", "equals", [{"type": "Identifier"} as column, {"type": "Literal"} as literal]:
+                value = str(literal["value"]["value"])
+                if found.setdefault(column["name"], value) != value:
+                    return None
+            case _:
+                return None
+    return found
 
 
 def parse_mutation(actions: Sequence[Node], name: tuple[str, str], context: Context) -> Mutate:
