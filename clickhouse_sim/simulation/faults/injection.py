@@ -1,10 +1,15 @@
-"""Injects a random sequence of the enabled faults, then heals them."""
+"""Injects a random sequence of the enabled faults, then heals them.
+
+Faults mask each other: replicas that crash constantly never fall behind, and sessions that expire constantly never
+lose a reply. Each run therefore disables about half of the kinds and makes others more frequent (swarm testing: Groce
+and others, ISSTA 2012; TigerBeetle's VOPR).
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from clickhouse_sim.simulation.faults.kinds import (
     DESTRUCTIVE_KINDS,
@@ -16,7 +21,10 @@ from clickhouse_sim.simulation.faults.kinds import (
     FaultKind,
     Scene,
 )
-from clickhouse_sim.simulation.faults.swarm import drawn_rates
+from replica.storage.runtime.environment import Chance
+
+_RATES = (0, 0, 1, 1, 4)
+_OFTEN = 8
 
 
 class Faults:
@@ -84,3 +92,9 @@ class Faults:
 
     def _drawn_seconds(self, label: str, longest: int) -> float:
         return self._chance.choose(label, range(1, longest * 10)) / 10
+
+
+def drawn_rates(chance: Chance, kinds: Iterable[str], always: Collection[str] = ()) -> dict[str, int]:
+    """Return the weight of each kind of fault; 0 disables it. The kinds in `always` get a high weight."""
+    rates = {kind: chance.choose(f"weight of {kind}", _RATES) for kind in kinds}
+    return {kind: _OFTEN if kind in always else rate for kind, rate in rates.items()}

@@ -33,8 +33,7 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import Course
 from clickhouse_sim.simulation.harness.workload import Client, Result
 from clickhouse_sim.simulation.ingest.client import IngestClient, Process
-from clickhouse_sim.simulation.ingest.judged_log import JudgedLog
-from clickhouse_sim.simulation.ingest.partition_log_properties import LogModel, WatchedStorage
+from clickhouse_sim.simulation.ingest.partition_log_properties import JudgedLog, LogModel, WatchedStorage
 from clickhouse_sim.simulation.ingest.workload import (
     CRASH,
     MESSAGE_LOSS,

@@ -17,7 +17,7 @@ from clickhouse_sim.simulation.properties.block_numbers_are_new import BlockNumb
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.clone_clears_queue import CloneClearsQueue
 from clickhouse_sim.simulation.properties.commit_is_atomic import CommitIsAtomic
-from clickhouse_sim.simulation.properties.defects import KEPT_ID, ORPHANED_STATUS, Defects
+from clickhouse_sim.simulation.properties.defects import KEPT_ID, ORPHANED_STATUS, Defects, PartitionDefects
 from clickhouse_sim.simulation.properties.done_before_removed import DoneBeforeRemoved
 from clickhouse_sim.simulation.properties.duplicates_have_originals import DuplicatesHaveOriginals
 from clickhouse_sim.simulation.properties.failed_is_not_active import FailedIsNotActive
@@ -29,7 +29,6 @@ from clickhouse_sim.simulation.properties.log_is_kept import LogIsKept
 from clickhouse_sim.simulation.properties.merges_pass_no_lock import MergesPassNoLock
 from clickhouse_sim.simulation.properties.no_redundant_requests import NoRedundantRequests
 from clickhouse_sim.simulation.properties.part_holders import PartHolders
-from clickhouse_sim.simulation.properties.partition_defects import PartitionDefects
 from clickhouse_sim.simulation.properties.quorum_has_holders import QuorumHasHolders
 from clickhouse_sim.simulation.properties.registered_is_expected import RegisteredIsExpected
 from clickhouse_sim.simulation.properties.registered_keeps_its_files import RegisteredKeepsItsFiles

@@ -14,8 +14,7 @@ from clickhouse_sim.ingest.partition_log.fusion import Fused
 from clickhouse_sim.ingest.partition_log.hash_blocks import HashBlocks
 from clickhouse_sim.ingest.partition_log.storage import Hydration
 from clickhouse_sim.simulation.ingest import partition_log_properties as properties
-from clickhouse_sim.simulation.ingest.judged_log import JudgedLog
-from clickhouse_sim.simulation.ingest.partition_log_properties import WatchedStorage, WatchedTransaction
+from clickhouse_sim.simulation.ingest.partition_log_properties import JudgedLog, WatchedStorage, WatchedTransaction
 from clickhouse_sim.simulation.ingest.partition_log_scenario import (
     CROWDED,
     STANDARD,

@@ -12,7 +12,7 @@ from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.operations import Operation, request_text
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.reports.run_folder import write_run
-from clickhouse_sim.simulation.reports.story.path import path_to
+from clickhouse_sim.simulation.reports.story.subjects import path_to
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict
 from clickhouse_sim.simulation.world.events import Event, Kind
 from clickhouse_sim.simulation.world.fault_state import ClientBehavior
