@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 
 from clickhouse_sim.simulation.faults.kinds import (
     DESTRUCTIVE_KINDS,
@@ -21,10 +21,9 @@ from clickhouse_sim.simulation.faults.kinds import (
     FaultKind,
     Scene,
 )
-from replica.storage.runtime.environment import Chance
 
-_RATES = (0, 0, 1, 1, 4)
-_OFTEN = 8
+_RATES = (0, 0, 1, 1, 4)  # the weights that a kind can draw; 0 disables it
+_ALWAYS_RATE = 8  # for the kinds that a plan is about
 
 
 class Faults:
@@ -50,7 +49,8 @@ class Faults:
         self._chance = scene.chance
         self._longest_down_seconds = longest_down_seconds
         self._lasting: dict[int, tuple[End, asyncio.TimerHandle]] = {}
-        self.rates = drawn_rates(scene.chance, (kind.name for kind in kinds), always)
+        drawn = {kind.name: scene.chance.choose(f"weight of {kind.name}", _RATES) for kind in kinds}
+        self.rates = {name: _ALWAYS_RATE if name in always else rate for name, rate in drawn.items()}
         self._enabled = [kind for kind in kinds for _ in range(self.rates[kind.name])]
         self.seen: Counter[str] = Counter()
 
@@ -63,7 +63,7 @@ class Faults:
                 self._begin(kind, self._chance.choose("faulty replica", self._scene.names))
 
     def heal(self) -> None:
-        """Every replica lives, every message arrives, every clock is right."""
+        """End all active faults, so that every replica runs, every message arrives and every clock is right."""
         for end, timer in self._lasting.values():
             timer.cancel()
             end()
@@ -71,7 +71,7 @@ class Faults:
 
     @property
     def enabled(self) -> dict[str, int]:
-        """The rates of those kinds that this history has at all."""
+        """The weights of the kinds that this run can inject."""
         return {kind: rate for kind, rate in self.rates.items() if rate}
 
     def _begin(self, kind: FaultKind, name: str) -> None:
@@ -92,9 +92,3 @@ class Faults:
 
     def _drawn_seconds(self, label: str, longest: int) -> float:
         return self._chance.choose(label, range(1, longest * 10)) / 10
-
-
-def drawn_rates(chance: Chance, kinds: Iterable[str], always: Collection[str] = ()) -> dict[str, int]:
-    """Return the weight of each kind of fault; 0 disables it. The kinds in `always` get a high weight."""
-    rates = {kind: chance.choose(f"weight of {kind}", _RATES) for kind in kinds}
-    return {kind: _OFTEN if kind in always else rate for kind, rate in rates.items()}

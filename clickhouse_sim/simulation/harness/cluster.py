@@ -114,13 +114,13 @@ class SimulatedCluster:
         return environment
 
     def start(self, name: str) -> None:
-        """Begin a new life of a replica that does not run."""
+        """Start the server of a replica that is down."""
         life = self.world.start(name)
         answer = cut_short(answer_with(life.server, self._answered), self._tape, self.client_behavior)
         self.world.network.listen(endpoint_of(name), answer, life.gate)
 
     async def restart_with(self, name: str, table_settings: Mapping[str, str]) -> None:
-        """End a life in good order and begin another one, with other settings in the definition of its table."""
+        """Shut a server down gracefully, and start it with other settings in the definition of its table."""
         await self.world.stop(name)
         catalog = Catalog(SimulatedDisk(name, self.world.images[name], Gate(), self._tape, self.world.trace))
         for definition in await catalog.load():
@@ -129,7 +129,7 @@ class SimulatedCluster:
         self.start(name)
 
     def replace_machine(self, name: str) -> None:
-        """A machine is lost with all its disks; a new one of that name starts, which knows of no table."""
+        """Destroy a machine with its disks, and start a new one of that name, which has no tables."""
         if name in self.world.running:
             self.world.crash(name, lose_unsynced=True)
         what = "is replaced by a new machine"
@@ -262,7 +262,7 @@ def past(log_names: Sequence[str]) -> int:
 
 
 def _give_identity(image: DiskImage, number: int) -> None:
-    """No two servers have one UUID, not even where every draw is the plainest one."""
+    """Write the server's UUID. Drawn ones would all be equal on a blank tape, as in a scenario."""
     image.write(SERVER_UUID_FILE, str(uuid.UUID(int=number, version=4)).encode())
     image.fsync(SERVER_UUID_FILE)
     image.fsync_folder("")

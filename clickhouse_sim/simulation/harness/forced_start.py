@@ -39,6 +39,7 @@ async def let_start_by_force(session: Session, state: TableState) -> None:
 
 
 async def _undo_half_alter(session: Session, state: TableState) -> None:
+    """Set the replica's znodes back to the structure that it has on disk, if only they have the ALTER."""
     znodes, structure, own = state.znodes, state.structure, state.definition.metadata_version
     version, stat = await session.get(znodes.metadata_version)
     if int(version) > own:

@@ -44,12 +44,16 @@ ACKED = INVARIANTS.add("acknowledged messages are not redelivered")
 AGAIN = INVARIANTS.add("unacknowledged messages are redelivered")
 LEASED = INVARIANTS.add("leases are exclusive")
 
+# Of four transactions in trouble, these two fail. The others succeed, so that the log still advances.
+_FAILS_BEFORE_COMMIT = 1
+_FAILS_AFTER_COMMIT = 3
+
 Place = tuple[str, int]
 """Partition and offset."""
 
 
 class Stored(NamedTuple):
-    """A message that was committed, and the database's microseconds of it."""
+    """A committed message. `created_at` is the database's time in microseconds."""
 
     transaction_id: str
     message_id: str
@@ -58,8 +62,11 @@ class Stored(NamedTuple):
 
 @dataclass
 class LogModel:
-    """All that was committed and answered. By partition, `deleted` and `purged` are the offsets below which retention
-    deleted messages and hashes. `fused` is how many items of a flush were equal to an earlier one."""
+    """The reference model: every commit and every response.
+
+    By partition, `deleted` and `purged` are the offsets below which retention deleted messages and hashes. `fused`
+    counts the items of a flush that were equal to an earlier one.
+    """
 
     options: QueueOptions = field(default_factory=QueueOptions)
     stored: dict[str, list[Stored]] = field(default_factory=dict)
@@ -100,7 +107,7 @@ class LogModel:
     def judge(
         self, items: Sequence[PushItem], expected: Sequence[tuple[PushStatus, int]], receipts: Sequence[Receipt]
     ) -> None:
-        """Compare a flush with what it must have come to. Raises PropertyBroken."""
+        """Compare the receipts of a flush with the expected results. Raises PropertyBroken."""
         for item, verdict, receipt in zip(items, expected, receipts, strict=True):
             if verdict != (receipt.status, receipt.offset):
                 raise PropertyBroken(EXACT, f"{item}: expected {verdict}, got {receipt}")
@@ -115,7 +122,7 @@ class LogModel:
         return log[offset] if offset < len(log) else None
 
     def committed(self, partition: str, base_offset: int, created_at: int, body: bytes) -> None:
-        """Note a segment. Raises PropertyBroken."""
+        """Record a committed segment. Raises PropertyBroken."""
         log = self.stored.setdefault(partition, [])
         if base_offset != len(log):
             raise PropertyBroken(
@@ -124,7 +131,7 @@ class LogModel:
         log += [Stored(each.transaction_id, each.message_id, created_at) for each in decoded(body)]
 
     def trimmed(self, partition: str, log_start: int, txns_start: int, now: int) -> None:
-        """Note what retention did. Raises PropertyBroken."""
+        """Record what retention deleted, and check that it had expired. Raises PropertyBroken."""
         log = self.stored.get(partition, [])
         at = max(now, log[-1].created_at if log else 0)
         kept, window = self.options.retention_seconds, self.options.dedup_window_seconds
@@ -137,7 +144,7 @@ class LogModel:
         self.deleted[partition], self.purged[partition] = log_start, txns_start
 
     def popped(self, partition: str, deliveries: Sequence[Delivery], now: int, lease_seconds: int) -> None:
-        """Note what a broker leased. Raises PropertyBroken."""
+        """Record a lease, and check that its messages were free. Raises PropertyBroken."""
         for each in deliveries:
             place = (partition, each.offset)
             if place in self.acked:
@@ -166,7 +173,7 @@ class LogModel:
         self._check_acks()
 
     def _check_acks(self) -> None:
-        """At the end, every message whose id is not deleted has been acknowledged individually."""
+        """Check that the consumer sent an acknowledgement for each copy of a message that was not deleted."""
         for name, log in self.stored.items():
             left = Counter(each.transaction_id for each in log[self.deleted.get(name, 0) :])
             for id, count in left.items():
@@ -210,14 +217,14 @@ class WatchedStorage(SqliteStorage):
         self._reference = reference
 
     def close(self) -> None:
-        """It outlives every broker."""
+        """Do nothing, because the database outlives every broker."""
 
     def configure(self, queue: str, options: QueueOptions) -> None:
         super().configure(queue, options)
         self._reference.options = options
 
     def is_acknowledged(self, group: str) -> bool:
-        """Whether the group waits for nothing any more, leased or not."""
+        """Return whether the group has acknowledged every message that was not deleted."""
         return not self._rows(
             """SELECT 1 FROM log_partitions p
                 LEFT JOIN log_consumers c ON c.partition_id = p.id AND c.consumer_group = ?
@@ -234,10 +241,10 @@ class WatchedStorage(SqliteStorage):
                 transaction.watched, transaction.names = watched, {}
                 yield transaction
                 trouble = self._trouble() if watched else 0
-                if trouble == 1:
+                if trouble == _FAILS_BEFORE_COMMIT:
                     raise StorageUnavailable("the connection broke before the commit")
             self._note(watched)
-            if trouble == 3:
+            if trouble == _FAILS_AFTER_COMMIT:
                 raise StorageUnavailable("the connection broke after the commit")
 
     def _trouble(self) -> int:
@@ -272,10 +279,9 @@ class JudgedLog(PartitionLog):
         try:
             receipts = super().transaction(items, acks)
         except (DuplicateInTransaction, UnknownTransactionId) as refusal:
-            self.reference.acks_asked.subtract(names)  # it did nothing
-            if isinstance(refusal, DuplicateInTransaction) and all(
-                status is PushStatus.QUEUED for status, _ in expected
-            ):
+            self.reference.acks_asked.subtract(names)  # a refused transaction acknowledges nothing
+            are_all_new = all(status is PushStatus.QUEUED for status, _ in expected)
+            if isinstance(refusal, DuplicateInTransaction) and are_all_new:
                 raise PropertyBroken(
                     EXACT, f"transaction refused as a duplicate, but none of its messages is stored: {refusal}"
                 ) from None

@@ -118,7 +118,7 @@ class Defects:
 
 
 class PartitionDefects:
-    """Follows the table `t`, and counts in `met`.
+    """Recognizes the defects of the partition commands on the table `t`, and counts them in `met`.
 
     `late_copies` has the replica and name of each part that the latest transaction registered with a REPLACE_RANGE
     entry of an earlier session. That replica may have removed its files. So may one that has made only the first

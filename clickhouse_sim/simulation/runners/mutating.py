@@ -124,7 +124,7 @@ class MutationWorkload(ClusterWorkload[MutationPlan]):
             await asyncio.wait(clients, timeout=_STATEMENT_FAULT_SECONDS)
 
     async def wait_for(self, clients: list[asyncio.Task[None]]) -> None:
-        """Also wait for the mutations and check the rows, because a failing mutation must still be killed."""
+        """Also wait for the mutations and check the rows, while the background task still kills failing ones."""
         (working,) = clients
         self._session = session = await self.cluster.observer()
         deadline = self.world.now() + CLIENT_SECONDS
@@ -150,6 +150,7 @@ class MutationWorkload(ClusterWorkload[MutationPlan]):
             self._statement_faults.before(name, command)
 
     def _is_safe(self, name: str, path: str) -> bool:
+        """Return whether a part is durable, also if its table was renamed. Skipped if the plan destroys disks."""
         renamed = path.replace(FOLDER, table_folder(DEFAULT_DATABASE, RENAMED), 1)
         return self.plan.destruction or any(self.cluster.is_safe(name, each) for each in (path, renamed))
 
@@ -248,7 +249,9 @@ class MutationWorkload(ClusterWorkload[MutationPlan]):
                 if await self._position(session) == before:
                     raise
         message = f"{CONVERGENCE_SECONDS} s after healing, {busy or unfinished}"
-        raise DidNotConverge(message) if busy or not unfinished else PropertyBroken(FINISHES, message)
+        if unfinished and not busy:  # idle replicas will never finish it
+            raise PropertyBroken(FINISHES, message)
+        raise DidNotConverge(message)
 
     async def _position(self, session: Session) -> int:
         return past(await session.children(TABLE.log)) if self.plan.replicated else 0

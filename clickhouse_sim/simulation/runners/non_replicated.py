@@ -89,6 +89,7 @@ class PlainWorkload(ClusterWorkload[PlainPlan]):
         self.faults = Faults(self.scene(), self.plan.longest_down_seconds, self.plan.always)
 
     def clients(self) -> list[Client]:
+        # This task comes first, because the pinned seeds of the mutants depend on the order of tasks.
         self._injection = self.in_background(self.faults.inject(self.plan.faults, self.plan.pause_seconds))
         inserts = map(self._insert, range(self.plan.clients))
         return [*inserts, self._change_partitions(), self._change_window(), self._restart_now_and_again()]

@@ -1,4 +1,4 @@
-"""The steps of a scenario that begin and end faults."""
+"""Executes the steps of a scenario that begin and end faults, including those at a replica's fault points."""
 
 from __future__ import annotations
 
@@ -20,14 +20,17 @@ from replica.api.fault_points import Point
 from replica.server.service.server import Server
 from replica.storage.runtime.environment import Environment
 
-# How the multis of a replica begin.
+# The first operations of each multi that a scenario can name. The network recognizes the multi by them.
 _MULTIS = {"commit": "Create,Delete", "block number": "CheckNotExists,Create", "pull": "Create,SetData"}
 
 _PARTS_FOLDER = "data"
 
 
 class ScenarioFaults:
-    """`cluster` is a function, because the cluster's servers need their injectors while it is being built."""
+    """The faults of one scenario.
+
+    `cluster` is a function, because the cluster's servers need their injectors while it is being built.
+    """
 
     def __init__(self, cluster: Callable[[], SimulatedCluster]) -> None:
         self._cluster = cluster
@@ -39,7 +42,7 @@ class ScenarioFaults:
         return injector
 
     def injector(self, name: str) -> PausingInjector:
-        """Raises SimulationError if the server is down."""
+        """Return the injector of the server's current process. Raises SimulationError if it is down."""
         self._cluster().world.life(name)
         return dict(self._injectors)[name]
 
@@ -105,7 +108,7 @@ def _armed(injector: PausingInjector) -> list[str]:
 
 
 class PausingInjector(Injector):
-    """A pause holds only the operation that reaches the point; the rest of the server keeps running."""
+    """Adds pauses to the named faults. One holds only the operation that reaches its point, not the server."""
 
     def __init__(self, host: Host, coordinator: Coordinator) -> None:
         super().__init__(host, coordinator)
@@ -126,7 +129,7 @@ class PausingInjector(Injector):
 
 @dataclass(frozen=True, slots=True)
 class SimulatedHost:
-    """See `Host`."""
+    """Implements the injector's port `Host` on a simulated machine."""
 
     world: Callable[[], World[Server]]
     name: str

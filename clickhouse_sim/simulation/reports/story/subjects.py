@@ -1,4 +1,4 @@
-"""Select the steps that concern one request or one part."""
+"""Selects the steps of a timeline that concern one request, one part or the violation."""
 
 from __future__ import annotations
 
@@ -18,11 +18,12 @@ _PART = re.compile(r"\b[0-9A-Za-z-]+(?:_\d+){3,4}\b")
 _NAMES = re.compile(
     r"(?:queue|log)-\d{10}|\bblock \d+\b|#\d+|[0-9A-Za-z-]+_\d+_\d+_\d+(?:_\d+)?\b|\d+_\d{15,}_\d{15,}"
 )
-_KINSHIP = (Kind.SENDS, Kind.IS_ANSWERED, Kind.GETS_NO_OUTCOME, Kind.COMMITS, Kind.APPENDS)
-_STEPS = 2
-_LONGEST = 60
-_LAST = 20
-_LASTING_SECONDS = 180
+# The names in one event of these kinds are related, such as a block and the part that stores it.
+_RELATING_KINDS = (Kind.SENDS, Kind.IS_ANSWERED, Kind.GETS_NO_OUTCOME, Kind.COMMITS, Kind.APPENDS)
+_MAX_DISTANCE = 2  # from a block to its parts, and from those to their merges
+_MAX_EVENTS = 60
+_FALLBACK_EVENTS = 20
+_LASTING_SECONDS = 180  # a fault that began this long before the first event may still be active
 
 
 class Subject(NamedTuple):
@@ -59,7 +60,7 @@ class Subjects:
             self._by_part[part] += steps
 
     def all(self, failure: str, steps: int) -> Iterator[Subject]:
-        """The first subject is shown initially."""
+        """Yield the subjects in the order of the menu. The page opens with the first one."""
         if self._recording.recorder.has_violation and (path := _steps(path_to(failure, self._recording.events))):
             yield Subject("Run", "violation", "Steps to the violation", path)
         yield Subject("Run", "all", "All steps", list(range(steps)))
@@ -72,7 +73,7 @@ class Subjects:
             yield Subject("Parts", part, part, sorted({*self._with_faults(self._by_part[part]), *self._fates[part]}))
 
     def _requests(self) -> Iterator[Subject]:
-        """An insert is shown with its retries, which are the requests with the same content."""
+        """Yield a subject for each request. An insert includes its retries, which have the same content."""
         retries: dict[str, list[Operation]] = defaultdict(list)
         shown = [each for each in self._recording.operations if each.number in self._by_request]
         for each in shown:
@@ -99,7 +100,7 @@ class Subjects:
 
 
 def _is_shown(event: Event) -> bool:
-    """A scenario has its own sentence for a request, in the same step or the one before."""
+    """Return whether the event belongs to a step. In a scenario, a request shares that of its own sentence."""
     return event.is_step or (event.operation is not None and event.step >= 0)
 
 
@@ -118,18 +119,18 @@ def _content(operation: Operation) -> str:
 def path_to(evidence: str, events: Sequence[Event]) -> list[Event]:
     """Return the events that led to a violation, in order, and the violation. Of repeated events, only the last.
 
-    If there are too many, the most closely related ones are kept. If no event has a name from the evidence, the last
-    events of the run are returned.
+    The search starts from the names in the evidence, and continues with related ones. If there are too many events,
+    the most closely related ones are kept. If no event has such a name, the last events of the run are returned.
     """
     names, candidates = _names(evidence), _last_of_equals(events)
     found: list[Event] = []
-    for _ in range(_STEPS + 1):
+    for _ in range(_MAX_DISTANCE + 1):
         nearest = [event for event in candidates if event not in found and _names(event.full_text) & names]
-        found += nearest[max(0, len(nearest) + len(found) - _LONGEST) :]
-        names |= _kin(names, events)
-    way = sorted(found or candidates[-_LAST:], key=lambda event: event.seconds)
-    way = sorted([*way, *_faults(way, events)], key=lambda event: event.seconds)
-    return [*way, *(event for event in events if event.kind is Kind.VIOLATION)]
+        found += nearest[max(0, len(nearest) + len(found) - _MAX_EVENTS) :]
+        names |= _related_names(names, events)
+    path = sorted(found or candidates[-_FALLBACK_EVENTS:], key=lambda event: event.seconds)
+    path = sorted([*path, *_faults_around(path, events)], key=lambda event: event.seconds)
+    return [*path, *(event for event in events if event.kind is Kind.VIOLATION)]
 
 
 def _last_of_equals(events: Iterable[Event]) -> list[Event]:
@@ -142,12 +143,12 @@ def _last_of_equals(events: Iterable[Event]) -> list[Event]:
     return list(last.values())
 
 
-def _kin(names: frozenset[str], events: Iterable[Event]) -> frozenset[str]:
-    related = (_names(event.full_text) for event in events if event.kind in _KINSHIP)
+def _related_names(names: frozenset[str], events: Iterable[Event]) -> frozenset[str]:
+    related = (_names(event.full_text) for event in events if event.kind in _RELATING_KINDS)
     return frozenset().union(*(each for each in related if each & names))
 
 
-def _faults(found: Sequence[Event], events: Iterable[Event]) -> list[Event]:
+def _faults_around(found: Sequence[Event], events: Iterable[Event]) -> list[Event]:
     """Return the faults that hit the participants, or their links, during these events. Also return the last fault of
     each kind shortly before, since it may still have been active."""
     if not found:
