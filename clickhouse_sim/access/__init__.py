@@ -1,1 +1,1 @@
-"""Access control shared by the network listeners."""
+"""Access control and HTTP connection handling, shared by the network listeners."""

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 from typing import Any, cast
 
 from aiohttp import web
-from aiohttp.helpers import DEFAULT_CHUNK_SIZE
 from aiohttp.http_exceptions import InvalidURLError, LineTooLong
-from aiohttp.http_parser import HeadersParser, HttpRequestParserPy, RawRequestMessage
+from aiohttp.http_parser import HttpRequestParserPy, RawRequestMessage
 
+from clickhouse_sim.access.http_connection import HttpConnection
 from clickhouse_sim.endpoints.http.errors import error_response
 from replica.api.errors import BadArguments, ClickHouseError
 
@@ -27,20 +27,7 @@ _MALFORMED_URL = re.compile(rb"[^ -~]|%(?![0-9A-Fa-f]{2})")
 
 
 class _Parser(HttpRequestParserPy):
-    """Is as strict with a URL as ClickHouse, and as lenient with headers: the first of repeated ones counts."""
-
-    def __init__(self, protocol: web.RequestHandler, max_queued: int) -> None:
-        super().__init__(
-            protocol,
-            asyncio.get_running_loop(),
-            DEFAULT_CHUNK_SIZE,
-            max_line_size=_MAX_URI_BYTES,
-            max_field_size=_MAX_HEADER_BYTES,
-            payload_exception=web.RequestPayloadError,
-            auto_decompress=False,
-            max_msg_queue_size=max_queued,
-        )
-        self._headers_parser = HeadersParser(max_field_size=_MAX_HEADER_BYTES, lax=True)
+    """Refuses the malformed URLs that ClickHouse refuses and, like ClickHouse, needs no Host header."""
 
     def parse_message(self, lines: list[bytes]) -> RawRequestMessage:
         if _MALFORMED_URL.search(lines[0]):
@@ -50,44 +37,20 @@ class _Parser(HttpRequestParserPy):
         return super().parse_message(lines)
 
 
-class HttpProtocol(web.RequestHandler):
-    """Never repeats a URL or header, which may hold a password.
-
-    `input_ended` is set once the client has closed the connection or only its sending side. Both look the same until
-    the server sends something, so complete requests still get their responses.
-    """
+class HttpProtocol(HttpConnection):
+    """A connection of the HTTP interface. Its errors never repeat a URL or header, which may hold a password."""
 
     def __init__(self, server: web.Server, keep_alive_seconds: int = KEEP_ALIVE_SECONDS) -> None:
-        self.input_ended = asyncio.Event()
         self._requests_left = _MAX_REQUESTS
         super().__init__(
             server,
-            loop=asyncio.get_running_loop(),
-            access_log=None,  # type: ignore[arg-type]  # documented, but not annotated
-            keepalive_timeout=keep_alive_seconds,
-            # Many clients read an error only after sending the whole body. Closing earlier would reset them.
-            lingering_time=_DISCARD_SECONDS,
+            _Parser,
+            keep_alive_seconds=keep_alive_seconds,
+            discard_seconds=_DISCARD_SECONDS,
+            max_uri_bytes=_MAX_URI_BYTES,
+            max_header_bytes=_MAX_HEADER_BYTES,
+            lenient_headers=True,  # as in ClickHouse, the first of repeated headers counts
         )
-        self._parser = _Parser(self, self._max_msg_queue_size)
-
-    def data_received(self, data: bytes) -> None:
-        try:
-            super().data_received(data)
-            # After a pause at the end of a chunk, aiohttp holds back the next packet, which may be the last.
-            if self._parser is not None and self._parser._payload_has_more_data and not self._reading_paused:
-                super().data_received(b"")
-        except ValueError:  # the parser lets it escape for a Content-Length of thousands of digits
-            self.force_close()
-
-    def eof_received(self) -> bool:  # type: ignore[override]  # as in asyncio, True keeps the connection open
-        is_idle = not self._messages and self._waiter is not None
-        is_cut_short = self._parser is None or self._parser._payload_parser is not None
-        if is_idle or is_cut_short or not self._request_count:
-            return False
-        self.input_ended.set()
-        if not self._messages:
-            self.close()  # after the current response
-        return True
 
     def probe(self, request: web.BaseRequest) -> None:
         """Abort the connection if the client has closed it for good. Call it repeatedly after `input_ended`.
@@ -119,8 +82,6 @@ class HttpProtocol(web.RequestHandler):
     ) -> tuple[web.StreamResponse, bool]:
         if isinstance(resp, web.HTTPExpectationFailed):  # aiohttp raises it before any middleware runs
             resp.text = "The Expect header must be 100-continue.\n"
-        if self.input_ended.is_set() and not self._messages:
-            self.close()
         return await super().finish_response(request, resp, start_time)
 
     def handle_error(
