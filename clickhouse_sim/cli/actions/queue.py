@@ -1,7 +1,7 @@
 """Implementation of `chsim queue`: each replica's log pointer, pools and queue entries.
 
-The local cluster is not read through `Origin.source`, which needs the coordinator and reads every system table. Its
-replicas are queried first, so their queues are listed even while the coordinator is down.
+A running local replica's entries come from its memory, not from a snapshot's znodes. They are then listed even while
+the coordinator is down, and an entry that finishes between the two reads does not appear without a state.
 """
 
 from __future__ import annotations
