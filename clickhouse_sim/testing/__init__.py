@@ -15,14 +15,14 @@ if TYPE_CHECKING:
 
     from clickhouse_sim.throwaway.cluster import ThrowawayCluster
     from clickhouse_sim.verify.coverage import Verdict
-    from clickhouse_sim.verify.options import BadOptions
+    from clickhouse_sim.verify.options.errors import BadOptions
     from clickhouse_sim.verify.report import Report
 
 __all__ = ["BadOptions", "Report", "ThrowawayCluster", "Verdict", "verify"]
 
 # Imported on first use, because pytest loads this package in every run, even if no test needs a cluster.
 _MODULE_OF = {
-    "BadOptions": "verify.options",
+    "BadOptions": "verify.options.errors",
     "Report": "verify.report",
     "ThrowawayCluster": "throwaway.cluster",
     "Verdict": "verify.report",

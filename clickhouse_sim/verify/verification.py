@@ -42,7 +42,8 @@ from clickhouse_sim.verify.judge.clean_runs import (
 )
 from clickhouse_sim.verify.judge.judgement import Judgement, inconclusive
 from clickhouse_sim.verify.judge.tables.live_tables import live_tables
-from clickhouse_sim.verify.options import BadOptions, Options, without_password
+from clickhouse_sim.verify.options import Options, without_password
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program.daemon import daemon_advice
 from clickhouse_sim.verify.program.inputs import env_file_texts
 from clickhouse_sim.verify.program.migration import runner_command

@@ -23,7 +23,8 @@ from clickhouse_sim.cli.commands.verify import options_of, verify
 from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify.coverage import BEHIND_FINDING, NO_BASELINE, NOT_RUN, NOT_SELECTED
 from clickhouse_sim.verify.invocation import report_of
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from replica.api.fault_points import Point
 from tests.support import clickhouse_18, clickhouse_26
 from tests.verdicts import loader, measurement

@@ -17,7 +17,8 @@ from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.interrupts import interrupted_once
 from clickhouse_sim.verify.backends.proxy.ownership.admission import clean_up
 from clickhouse_sim.verify.invocation import check_outputs, report_of, report_text, write_reports
-from clickhouse_sim.verify.options import BadOptions, Options, Refused
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions, Refused
 from clickhouse_sim.verify.reading.inputs import as_bad_options
 from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.reports.merging import merged, parse_part

@@ -69,7 +69,8 @@ def why(
 
 
 def _seconds(context: click.Context, parameter: click.Parameter, text: str | None) -> float | None:
-    from clickhouse_sim.verify.parameters import BadValue, seconds_of
+    from clickhouse_sim.verify.options.errors import BadValue
+    from clickhouse_sim.verify.options.values import seconds_of
 
     try:
         return None if text is None else seconds_of(text)

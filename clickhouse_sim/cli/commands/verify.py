@@ -18,16 +18,10 @@ from clickhouse_sim.cli.commands.options import (
     deployment,
     parsed_as,
 )
-from clickhouse_sim.verify.options import MODEL_ONLY, BadOptions, Options
-from clickhouse_sim.verify.parameters import (
-    PARAMETERS,
-    Choice,
-    Location,
-    Parameter,
-    Range,
-    check_program,
-    check_topology,
-)
+from clickhouse_sim.verify.options import MODEL_ONLY, Options
+from clickhouse_sim.verify.options.errors import BadOptions
+from clickhouse_sim.verify.options.keywords import check_program, check_topology
+from clickhouse_sim.verify.options.values import PARAMETERS, Choice, Location, Parameter, Range
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 

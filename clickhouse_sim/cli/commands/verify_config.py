@@ -11,8 +11,8 @@ import click
 
 from clickhouse_sim.formats.project_file import PYPROJECT, read_toml
 from clickhouse_sim.formats.text import UndecodableText
-from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.parameters import arguments_of
+from clickhouse_sim.verify.options.errors import BadOptions
+from clickhouse_sim.verify.options.keywords import arguments_of
 
 
 def check_owner(path: Path) -> None:

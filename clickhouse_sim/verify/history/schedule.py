@@ -7,7 +7,8 @@ import time
 from dataclasses import dataclass, field
 
 from clickhouse_sim.faults.catalog import Effect, Fault, Kind, fault_with_signal
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from replica.api.errors import BadArguments
 
 MOST_MUTATED_PARTS = 8  # max_replicated_mutations_in_queue; each takes a run

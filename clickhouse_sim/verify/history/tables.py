@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from clickhouse_sim.sql.text.table_name import parse_table_name
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from replica.protocol.quoting import did_you_mean
 
 Rows = Counter[tuple[str, ...]]

@@ -32,7 +32,8 @@ from clickhouse_sim.verify.history.scope import VARYING_FUNCTION
 from clickhouse_sim.verify.history.statements import History, Sender, Statement
 from clickhouse_sim.verify.judge.gaps.clock_values import ClockValues
 from clickhouse_sim.verify.judge.judgement import Judgement
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import CreateView, Mutate, ReplacePartition, RowSource
 from replica.definition.metadata.releases import CURRENT, NEWEST, OLDEST

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from clickhouse_sim.access.redaction import learn
 from clickhouse_sim.sql.text.script import split_script
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program import migration_runner
 from clickhouse_sim.verify.reading.inputs import as_usage_error, schema_text
 

@@ -17,7 +17,7 @@ from urllib.parse import parse_qsl, unquote
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.client.http import HttpClient, split_url
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from coordinator.primitives.addresses import join_address
 from replica.api.errors import ClickHouseError, NetworkError, error_class
 from replica.definition.sql_engine.engine import connect

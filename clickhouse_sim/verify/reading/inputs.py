@@ -11,7 +11,7 @@ from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.formats.text import UndecodableText
 from clickhouse_sim.terminal.escaping import printable
-from clickhouse_sim.verify.options import BadOptions, Refused
+from clickhouse_sim.verify.options.errors import BadOptions, Refused
 from replica.api.errors import ClickHouseError, full_disk_advice, is_disk_full
 
 

@@ -13,7 +13,8 @@ from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.query.sources.sources import GivenSource
 from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.history.tables import Answer, Contents, Roles, Stated, Tables, resolved_name
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.reading.expected_file import file_format, read_expected
 from clickhouse_sim.verify.reading.inputs import as_usage_error
 from clickhouse_sim.verify.reading.operands import seen_values

@@ -9,7 +9,7 @@ from typing import Any
 
 from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.verify.coverage import EARLIER_WARNING, NO_RESTART, OTHER_PART, Cells, Verdict, verdict_of
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.report import (
     EARLIER_VERSION,
     Cause,

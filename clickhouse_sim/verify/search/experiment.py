@@ -14,7 +14,7 @@ from clickhouse_sim.verify.judge.judgement import NOT_FIRED, Judgement, inconclu
 from clickhouse_sim.verify.judge.releases import EarlierReleases, unusable
 from clickhouse_sim.verify.judge.tables.comparison import Keys
 from clickhouse_sim.verify.judge.tables.keys import attempt_columns
-from clickhouse_sim.verify.options import BadOptions, Refused
+from clickhouse_sim.verify.options.errors import BadOptions, Refused
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.search.time_limit import TimeLimit
 from clickhouse_sim.verify.search.variants import redelivery

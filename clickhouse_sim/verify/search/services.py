@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterable, Iterator
 
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.traffic import Obstacle
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program.sources.choice import parse_source
 from clickhouse_sim.verify.report import Cause, Report, Service
 from clickhouse_sim.verify.search.plan.table import Plan

@@ -25,7 +25,8 @@ from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.injection.balancer import address_variables
 from clickhouse_sim.verify.injection.listener import Listener
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.reading.inputs import as_usage_error
 from clickhouse_sim.verify.reading.stated import invalid_goal, is_reached
 from clickhouse_sim.verify.report import Cause

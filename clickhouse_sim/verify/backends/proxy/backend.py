@@ -32,7 +32,8 @@ from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.injection.balancer import address_variables
 from clickhouse_sim.verify.injection.listener import Listener
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.reading.connection import Server
 from clickhouse_sim.verify.reading.inputs import as_usage_error
 from clickhouse_sim.verify.reading.stated import check_options, is_reached, read_stated

@@ -11,7 +11,7 @@ from itertools import islice
 
 from clickhouse_sim.verify.history.tables import Contents, Rows, Tables
 from clickhouse_sim.verify.judge.tables.table_choice import stored_table
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.report import Difference
 from replica.protocol.quoting import abbreviated, did_you_mean
 

@@ -7,7 +7,8 @@ from pathlib import Path
 
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Definition, Definitions, resolved_name
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from replica.api.commands import (
     DECLARED_ENGINES,
     Command,

@@ -10,7 +10,7 @@ from functools import reduce
 from itertools import groupby
 
 from clickhouse_sim.verify.history.tables import Contents, Tables, matching_names, resolved_name
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 
 _WORD = re.compile(r"[^\W_]+")
 

@@ -26,7 +26,7 @@ from subprocess import Popen
 from typing import NamedTuple
 from weakref import WeakSet
 
-from clickhouse_sim.verify.options import BadOptions, Refused
+from clickhouse_sim.verify.options.errors import BadOptions, Refused
 from clickhouse_sim.verify.program.confinement.addresses import UNREADABLE, Address, address_of
 from clickhouse_sim.verify.program.confinement.callers import run_of
 from clickhouse_sim.verify.program.confinement.datagrams import SENDS, Datagrams

@@ -18,7 +18,7 @@ import psutil
 
 from clickhouse_sim.access.redaction import note_output, redacted
 from clickhouse_sim.cluster.processes import owner_only
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program.confinement.routes import Route
 from clickhouse_sim.verify.program.launch.launcher import Launcher, spawn
 from clickhouse_sim.verify.program.processes.processes import ROLE_VARIABLE, ProcessFinder

@@ -19,7 +19,7 @@ from clickhouse_sim.access.redaction import note_output
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.history.schedule import FileChange
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program.confinement.routes import Route
 from clickhouse_sim.verify.program.launch.commands import CommandRoute, Commands, Driver
 from clickhouse_sim.verify.program.launch.launcher import PLAIN, Launcher

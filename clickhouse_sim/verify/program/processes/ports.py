@@ -7,7 +7,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 
 PORT_VARIABLES = ("CHSIM_PORT", "PORT")
 

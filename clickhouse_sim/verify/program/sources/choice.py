@@ -5,16 +5,16 @@ from __future__ import annotations
 import os
 import re
 import socket
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
-from enum import StrEnum
 from functools import cache
 from itertools import product
 from string import Template
 from typing import NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
+from clickhouse_sim.verify.options.source_names import SYNTAX, Treatment, names_in, without_suffix
 from clickhouse_sim.verify.program.confinement.addresses import LOCALHOST, Address
 
 ANY = "*"
@@ -23,42 +23,6 @@ CLICKHOUSE_PORTS = frozenset((8123, 8443, 9000, 9440, 9004, 9005, 9009, 9010, 90
 
 _ENGINES = ("docker.sock", "podman.sock", "containerd.sock")
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY")
-_DEFAULT_PORTS = {
-    "amqp": 5672,
-    "amqps": 5671,
-    "http": 80,
-    "https": 443,
-    "kafka": 9092,
-    "mongodb": 27017,
-    "mqtt": 1883,
-    "mqtts": 8883,
-    "mysql": 3306,
-    "nats": 4222,
-    "postgres": 5432,
-    "postgresql": 5432,
-    "redis": 6379,
-    "rediss": 6379,
-    "ws": 80,
-    "wss": 443,
-}
-# It does not repeat the value, which may hold a password.
-_SYNTAX = (
-    "--source takes HOST:PORT, HOST:*, a local port, a socket's path, a URL or a '$VARIABLE' that holds one, "
-    "and then any of =off, =refuse and =tcp. Examples: db:5432, 9090=off"
-)
-
-
-class Treatment(StrEnum):
-    """The suffix of a `--source`."""
-
-    FAULT = ""
-    TCP = "=tcp"  # faulted, and the user states that it is not HTTP
-    OFF = "=off"
-    REFUSE = "=refuse"
-
-    @property
-    def is_faulted(self) -> bool:
-        return self in (Treatment.FAULT, Treatment.TCP)
 
 
 class Source(NamedTuple):
@@ -104,7 +68,7 @@ class Source(NamedTuple):
 
 def parse_source(text: str) -> list[Source]:
     """Return the addresses of one `--source`. Raises BadOptions."""
-    target, treatment = _without_suffix(text)
+    target, treatment = without_suffix(text)
     if not target.startswith(("/", "@")):
         try:
             target = Template(target).substitute(os.environ)
@@ -113,14 +77,8 @@ def parse_source(text: str) -> list[Source]:
                 f"--source uses ${missing.args[0]}, which is not set. Export it, or give the address itself"
             ) from None
         except ValueError:
-            raise BadOptions(_SYNTAX) from None
-    return [_source(text, name, treatment) for name in _names(target)]
-
-
-def without_url(text: str) -> str:
-    """Return a `--source` with only the hosts and ports of a URL, which a report may show."""
-    target, treatment = _without_suffix(text)
-    return ",".join(_names(target)) + treatment if "://" in target else text
+            raise BadOptions(SYNTAX) from None
+    return [_source(text, name, treatment) for name in names_in(target)]
 
 
 def source_of(address: Address, sources: Iterable[Source]) -> Source | None:
@@ -161,7 +119,7 @@ def proxy_variable(address: Address) -> str:
     """Return the variable that names this address as a proxy, or an empty string."""
     for variable in _PROXY_VARIABLES:
         with suppress(BadOptions):
-            names = _names(os.environ.get(variable, ""))
+            names = names_in(os.environ.get(variable, ""))
             if any(_source("", name, Treatment.OFF).matches(address) for name in names):
                 return variable
     return ""
@@ -180,33 +138,6 @@ def _look_up(host: str) -> set[str]:
         return set()
 
 
-def _without_suffix(text: str) -> tuple[str, Treatment]:
-    text = text.strip()
-    treatment = next((each for each in Treatment if each and text.endswith(each)), Treatment.FAULT)
-    return text.removesuffix(treatment), treatment
-
-
-def _names(target: str) -> Iterator[str]:
-    """Yield each HOST:PORT or path. Clients of Kafka, NATS and MongoDB take lists with commas."""
-    if target.startswith(("/", "@")):
-        yield target
-    elif "://" not in target:
-        yield from map(str.strip, target.split(","))
-    else:
-        for url in re.split(r",\s*(?=[\w+]+://)", target):
-            scheme, _, rest = url.partition("://")
-            protocols = re.split(r"[:+]", scheme.lower())  # as in jdbc:postgresql and postgresql+psycopg
-            if "unix" in protocols:
-                yield rest.partition("?")[0].rpartition("@")[2]
-                continue
-            port = next((_DEFAULT_PORTS[name] for name in protocols if name in _DEFAULT_PORTS), "")
-            authority, *others = re.split(r"[/?#]", rest, maxsplit=1)
-            if "@" not in authority and "@" in "".join(others).partition("?")[0]:
-                raise BadOptions(_SYNTAX)  # a password with a slash would be taken for the address
-            for host in authority.rpartition("@")[2].split(","):
-                yield host if re.search(r":[^\]]*$", host) or not host else f"{host}:{port}"
-
-
 def _source(text: str, name: str, treatment: Treatment) -> Source:
     if name.startswith(("/", "@")):
         return Source(text, name, 0, treatment)
@@ -214,7 +145,7 @@ def _source(text: str, name: str, treatment: Treatment) -> Source:
     host = host.strip("[]")
     is_number = port.isascii() and port.isdigit() and 0 < int(port[:6]) < 2**16
     if not (is_number or (host and port == ANY)) or not re.fullmatch(r"[\w.:%-]*|\*", host):
-        raise BadOptions(_SYNTAX)
+        raise BadOptions(SYNTAX)
     if treatment is not Treatment.REFUSE:  # without a network, the host of telemetry is unknown to the program too
         if host == ANY:
             raise BadOptions(

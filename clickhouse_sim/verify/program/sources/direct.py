@@ -7,9 +7,10 @@ from contextlib import closing, contextmanager
 
 import psutil
 
+from clickhouse_sim.verify.options.source_names import Treatment
 from clickhouse_sim.verify.program.confinement.addresses import UNREADABLE, Address
 from clickhouse_sim.verify.program.confinement.routes import Route
-from clickhouse_sim.verify.program.sources.choice import Source, Treatment, parse_source, source_of
+from clickhouse_sim.verify.program.sources.choice import Source, parse_source, source_of
 from clickhouse_sim.verify.program.sources.refusals import Refusals
 
 

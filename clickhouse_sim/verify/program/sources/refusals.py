@@ -11,15 +11,11 @@ from contextlib import suppress
 
 import psutil
 
-from clickhouse_sim.verify.options import Refused
+from clickhouse_sim.verify.options.errors import Refused
+from clickhouse_sim.verify.options.source_names import Treatment
 from clickhouse_sim.verify.program.confinement.addresses import LOCALHOST, UNREADABLE, Address
 from clickhouse_sim.verify.program.confinement.sockets import has_listener, is_served_by
-from clickhouse_sim.verify.program.sources.choice import (
-    Treatment,
-    looks_like_clickhouse,
-    proxy_variable,
-    starts_containers,
-)
+from clickhouse_sim.verify.program.sources.choice import looks_like_clickhouse, proxy_variable, starts_containers
 
 _GRACE_SECONDS = 2.0  # in which the program can show its other addresses
 _START_SECONDS = 10.0  # for a server that the program may have started itself, and polls until it listens

@@ -20,8 +20,9 @@ from functools import partial
 import psutil
 
 from clickhouse_sim.verify.history.traffic import Obstacle, Traffic
+from clickhouse_sim.verify.options.source_names import Treatment
 from clickhouse_sim.verify.program.confinement.addresses import UNREADABLE, Address
-from clickhouse_sim.verify.program.sources.choice import Source, Treatment, parse_source, source_of, starts_containers
+from clickhouse_sim.verify.program.sources.choice import Source, parse_source, source_of, starts_containers
 from clickhouse_sim.verify.program.sources.connection import Connection
 from clickhouse_sim.verify.program.sources.faults import SourceFaults
 from clickhouse_sim.verify.program.sources.refusals import Refusals

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from clickhouse_sim.access.redaction import SEEN
 from clickhouse_sim.faults.catalog import Fault, fault_with_signal
 from clickhouse_sim.verify.backends import Backend
-from clickhouse_sim.verify.options import BadOptions, Refused
+from clickhouse_sim.verify.options.errors import BadOptions, Refused
 from clickhouse_sim.verify.search.execution.machine import Capacity
 from clickhouse_sim.verify.search.scheduling.ports import Disturbed, Notice, Notify, Pulse
 from clickhouse_sim.verify.search.tasks import Result, Task

@@ -10,7 +10,8 @@ from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.judge.clean_runs import judge_clean, judge_repetition
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program.confinement.sharing import SharingMonitor
 from clickhouse_sim.verify.program.launch.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.program.sources.choice import check_apart

@@ -24,7 +24,8 @@ from clickhouse_sim.verify.history.places import Places
 from clickhouse_sim.verify.history.schedule import Injection, Place, Schedule, parse_schedule
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.judge.deduplication import ends_deduplicated_copy
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.search.plan.turns import Turns
 from replica.api.commands import FlushDistributed, Mutate, PartitionCommand
 from replica.api.errors import TimeoutExceeded

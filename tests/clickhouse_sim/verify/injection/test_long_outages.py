@@ -9,7 +9,7 @@ from clickhouse_sim.faults.catalog import FAULTS, Effect, other_signals
 from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.history.schedule import Outage, parse_schedule
 from clickhouse_sim.verify.injection.firing import _Stall
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.search.scheduling.scheduler import Scheduler
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ProxyError

@@ -8,7 +8,7 @@ import pytest
 from clickhouse_sim import testing
 from clickhouse_sim.verify.history.live_rows import LiveRows
 from clickhouse_sim.verify.injection.live_writer import rows_like
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program.migration import runner_command
 from clickhouse_sim.verify.statements.definitions import definitions_in
 

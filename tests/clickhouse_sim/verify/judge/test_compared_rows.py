@@ -8,7 +8,7 @@ from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.judge.tables.comparison import differences, diverged
 from clickhouse_sim.verify.judge.tables.keys import automatic_keys
 from clickhouse_sim.verify.judge.tables.table_choice import selected, without_scratch
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 
 
 def table(text, roles=None, unmerged=None):

@@ -11,7 +11,8 @@ from clickhouse_sim.verify.backends.model.tables.contents import read_tables
 from clickhouse_sim.verify.backends.model.tables.expectations import check_options, read_stated
 from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.judge.stated import failed_checks, stated_differences
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 
 SCHEMA = """
 CREATE TABLE events (id UInt64, name String DEFAULT 'none', price Decimal(9, 2), at DateTime MATERIALIZED now())

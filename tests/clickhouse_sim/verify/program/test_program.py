@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program.launch.program import Program
 
 COUNT = 'echo >> "$CHSIM_STATE_DIR/starts"; n=$(wc -l < "$CHSIM_STATE_DIR/starts"); echo start $n; '

@@ -14,7 +14,8 @@ from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.conditions import Conditions
 from clickhouse_sim.verify.history.statements import History, Statement
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program import daemon
 from clickhouse_sim.verify.program.feed import Feed
 from replica.api.commands import InsertOptions

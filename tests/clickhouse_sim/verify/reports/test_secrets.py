@@ -15,7 +15,7 @@ from clickhouse_sim.access import redaction
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify import invocation
 from clickhouse_sim.verify.coverage import Cells, Verdict
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.report import Cause, Difference, Report, Run, Split, StatementSummary, Step
 from clickhouse_sim.verify.verification import Interrupted
 from tests.clickhouse_sim.verify.programs import PRELUDE, TABLE

@@ -9,7 +9,8 @@ import pytest
 from clickhouse_sim.cli.output.verify_progress import VerifyProgress
 from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.parameters import BadValue, seconds_of
+from clickhouse_sim.verify.options.errors import BadValue
+from clickhouse_sim.verify.options.values import seconds_of
 from clickhouse_sim.verify.program.daemon import daemon_advice
 from clickhouse_sim.verify.reports.text_report import conclusion
 from clickhouse_sim.verify.search import time_limit

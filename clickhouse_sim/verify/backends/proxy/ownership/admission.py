@@ -18,7 +18,8 @@ from clickhouse_sim.sql.query.mirror.definitions import quoted
 from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.proxy.ownership.ledger import PREFIX, Ledger, Object, table_claim
 from clickhouse_sim.verify.backends.proxy.ownership.replication import is_in_use
-from clickhouse_sim.verify.options import BadOptions, Options, without_password
+from clickhouse_sim.verify.options import Options, without_password
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.reading.connection import CATALOGS, Server, literals
 from clickhouse_sim.verify.statements.description import Refusal
 from replica.api.errors import AccessDenied, ClickHouseError, NetworkError, SqlSyntaxError

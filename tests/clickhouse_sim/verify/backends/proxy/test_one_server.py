@@ -2,7 +2,8 @@
 
 import pytest
 
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.verification import verify as verify_options
 from tests.clickhouse_sim.verify.backends.proxy.support import CLIENTS, PLAIN
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, TABLE, failures, finding

@@ -18,7 +18,7 @@ from clickhouse_sim.cli.main import main
 from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.backends.proxy.lag import Lag
 from clickhouse_sim.verify.backends.proxy.ownership.ledger import Ledger, table_claim
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from replica.api.errors import AccessDenied, NetworkError
 from tests.clickhouse_sim.verify.backends.proxy.support import CLIENTS, PLAIN, started, with_on_cluster
 from tests.clickhouse_sim.verify.programs import PRELUDE, finding

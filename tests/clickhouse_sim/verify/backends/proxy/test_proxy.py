@@ -20,7 +20,7 @@ from clickhouse_sim.endpoints.compressed_blocks import compress_blocks
 from clickhouse_sim.formats.native.binary import strings, varints
 from clickhouse_sim.verify.backends.proxy.protocols.native_packets import Tap, skip_data
 from clickhouse_sim.verify.backends.proxy.protocols.request import Sample
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from tests.clickhouse_sim.verify.backends.proxy.support import started
 
 pytestmark = pytest.mark.slow

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
 from replica.api.errors import AccessDenied, ClickHouseError
 from tests.clickhouse_sim.verify.backends.proxy.support import PLAIN, started, with_on_cluster
 

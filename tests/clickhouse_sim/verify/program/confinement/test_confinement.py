@@ -13,7 +13,7 @@ import pytest
 
 from clickhouse_sim.testing import BadOptions, ThrowawayCluster
 from clickhouse_sim.testing import verify as run_verify
-from clickhouse_sim.verify.options import Refused
+from clickhouse_sim.verify.options.errors import Refused
 from clickhouse_sim.verify.program.confinement import seccomp, sharing
 from clickhouse_sim.verify.program.confinement.sharing import Origin, SharingMonitor
 from clickhouse_sim.verify.program.launch.launcher import Launcher

@@ -16,7 +16,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from clickhouse_sim.verify.options import Refused
+from clickhouse_sim.verify.options.errors import Refused
 from clickhouse_sim.verify.program.confinement.files import originals
 from clickhouse_sim.verify.program.confinement.sharing import SharingMonitor
 from clickhouse_sim.verify.program.launch.launcher import Launcher

@@ -20,7 +20,8 @@ from clickhouse_sim.verify.history.schedule import Injection, Turn
 from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.history.traffic import Traffic
 from clickhouse_sim.verify.history.words import first_word, shown_target
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program.confinement import seccomp
 from clickhouse_sim.verify.program.confinement.sharing import Origin, SharingMonitor
 from clickhouse_sim.verify.program.launch.launcher import Launcher

@@ -4,10 +4,11 @@ import socket
 
 import pytest
 
-from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.options.errors import BadOptions
+from clickhouse_sim.verify.options.source_names import without_url
 from clickhouse_sim.verify.program.confinement.addresses import Address
 from clickhouse_sim.verify.program.sources import choice
-from clickhouse_sim.verify.program.sources.choice import check_apart, parse_source, source_of, without_url
+from clickhouse_sim.verify.program.sources.choice import check_apart, parse_source, source_of
 
 REMOTE = "198.51.100.7"
 

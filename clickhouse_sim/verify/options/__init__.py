@@ -51,14 +51,6 @@ _FREE_TEXT = ("--setup", "--teardown", "--more-input", "--driver", "--second-cop
 _HANG_SHARE = 0.6  # of an outage
 
 
-class BadOptions(Exception):
-    """The schema, a key, a position or the command cannot be used."""
-
-
-class Refused(BadOptions):
-    """The program has tried a connection that verify does not allow. Another run would try it again."""
-
-
 def without_password(url: str) -> str:
     """Return the URL of a server in a form that works with CLICKHOUSE_PASSWORD."""
     address, _, query = url.strip().partition("?")
