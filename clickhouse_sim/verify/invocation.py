@@ -10,10 +10,9 @@ from typing import Any
 from clickhouse_sim.access.redaction import SEEN, keep_visible
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.terminal.escaping import printable
-from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options import PARAMETERS, Options
 from clickhouse_sim.verify.options.errors import BadOptions, BadValue
 from clickhouse_sim.verify.options.keywords import arguments_of, check_program, check_topology
-from clickhouse_sim.verify.options.values import PARAMETERS
 from clickhouse_sim.verify.reading.inputs import as_bad_options, schema_text
 from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.reports.html_report import html_page

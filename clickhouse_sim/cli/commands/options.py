@@ -221,8 +221,8 @@ def parsed_as(name: str) -> Callable[[click.Context, click.Parameter, Any], Any]
     """Return a callback that checks and converts a value as this option of `verify` does."""
 
     def parsed(context: click.Context, option: click.Parameter, value: Any) -> Any:
+        from clickhouse_sim.verify.options import PARAMETERS
         from clickhouse_sim.verify.options.errors import BadOptions, BadValue
-        from clickhouse_sim.verify.options.values import PARAMETERS
 
         try:
             return None if value is None else PARAMETERS[name].parsed(value)

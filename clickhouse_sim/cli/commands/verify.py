@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -18,17 +18,16 @@ from clickhouse_sim.cli.commands.options import (
     deployment,
     parsed_as,
 )
-from clickhouse_sim.verify.options import MODEL_ONLY, Options
+from clickhouse_sim.verify.options import MODEL_ONLY, PARAMETERS, REPORT_PARAMETERS, Options
 from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.options.keywords import check_program, check_topology
-from clickhouse_sim.verify.options.values import PARAMETERS, Choice, Location, Parameter, Range
+from clickhouse_sim.verify.options.values import Choice, Group, Location, Parameter, Range
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
 
 _DEFAULTS = Options(())
 _INPUT_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _TOML_FILE = "verify.toml"
-_REPORT_OPTIONS = ("output", "junit", "html", "verbose")
 # These two are `--help`, which must fit a terminal of 80 columns and 24 lines.
 _SUMMARY = """\
 Check whether a program loses or duplicates rows. It runs many times, with faults, against a throwaway cluster that
@@ -53,30 +52,49 @@ _FIRST_OPTIONS = {
     "--verbose": "Print the coverage, notes and assumptions in full.",
     "--help-all": "Show all options and environment variables.",
 }
-_OPTION_GROUPS = {
-    "Common options": "--schema --key --restart --fail-fast --budget",
-    "The program": "--setup --workdir --timeout --until-idle --until --linger --jobs --cold --unwatched",
-    "Its source": "--source --isolated --teardown --more-input --driver --redelivery",
-    "Migrations and other clients": "--migration --live --second-copy",
-    "The right result": "--tables --expect --assert --accept",
-    "The cluster": "--deployment --clickhouse-version --replicas --shards --routing --clickhouse-config --cluster "
-    "--macro --port --native-port",
-    "A real server": "--against --database",
-    "Faults": "--exhaustive --faults --position --statement --schedule --explore --max-positions --seed --split "
-    "--delay --outage-attempts --outage-seconds",
-    "Reports and stored options": "--verbose --format --junit --html --config",
-}
 
 
-def _option(name: str, off_switch: str = "", **settings: Any) -> Callable[[_Command], _Command]:
-    """Return the click option for an entry of `PARAMETERS`, with the default of `Options`."""
-    parameter = PARAMETERS[name]
+def _option_groups() -> dict[str, str]:
+    """Return the flags under each heading of `--help-all`."""
+    flags: dict[str, list[str]] = {group: [] for group in Group}
+    for name, parameter in PARAMETERS.items():
+        if name != "command":
+            flags[parameter.group].append(parameter.flag)
+    flags[Group.REPORTS].append("--config")
+    return {heading: " ".join(each) for heading, each in flags.items()}
+
+
+def _options(parameters: Mapping[str, Parameter]) -> Callable[[_Command], _Command]:
+    """Return a decorator that adds these options, apart from those whose help is shared with other commands."""
+
+    def add(command: _Command) -> _Command:
+        for name, parameter in reversed(list(parameters.items())):
+            if parameter.help:
+                command = _option(name, parameter)(command)
+        return command
+
+    return add
+
+
+def _option(name: str, parameter: Parameter) -> Callable[[_Command], _Command]:
+    settings: dict[str, Any] = {}
     if parameter.kind is bool:
         settings["is_flag"] = True
-    if hasattr(_DEFAULTS, name) and not parameter.repeatable:
+    if name == "output":
+        settings["default"] = "pretty"
+    elif hasattr(_DEFAULTS, name) and not parameter.repeatable:
         settings["default"] = getattr(_DEFAULTS, name)
-    settings |= {"type": _click_type(parameter), "multiple": parameter.repeatable, "callback": parsed_as(name)}
-    return click.option(parameter.flag + off_switch, name, **settings)
+    return click.option(
+        f"{parameter.flag}/{parameter.off_flag}" if parameter.off_flag else parameter.flag,
+        name,
+        type=_click_type(parameter),
+        multiple=parameter.repeatable,
+        callback=parsed_as(name),
+        metavar=parameter.metavar,
+        show_default=parameter.show_default,
+        help=parameter.help,
+        **settings,
+    )
 
 
 def _click_type(parameter: Parameter) -> Any:
@@ -91,12 +109,6 @@ def _click_type(parameter: Parameter) -> Any:
         case Location(file_okay, dir_okay, writable):
             return click.Path(not writable, file_okay, dir_okay, writable, path_type=Path)
     return parameter.kind if parameter.kind in (bool, int) else str
-
-
-_format = _option("output", default="pretty", show_default=True, help="Format of stdout.")
-_verbose = _option("verbose", help="Print the coverage, notes and assumptions in full.")
-_junit = _option("junit", help="Also write a JUnit XML report.")
-_html = _option("html", help="Also write an HTML report.")
 
 
 def _load_config(context: click.Context, option: click.Parameter, value: Any) -> Any:
@@ -125,7 +137,7 @@ def options_of(context: click.Context) -> Options:
     """Return the options of a parsed `verify` command. Raises UsageError."""
     from clickhouse_sim.formats.project_file import find_config
 
-    values = {name: value for name, value in context.params.items() if name not in _REPORT_OPTIONS}
+    values = {name: value for name, value in context.params.items() if name not in REPORT_PARAMETERS}
     sources = {name: context.get_parameter_source(name) for name in values}
     if files := tuple(filter(_is_for_clickhouse, values.pop("config"))):
         if sources["clickhouse_config"] is ParameterSource.COMMANDLINE:  # the files replace a stored value
@@ -188,159 +200,14 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     cls=GroupedCommand,
     summary=_SUMMARY,
     first_options=_FIRST_OPTIONS,
-    groups=_OPTION_GROUPS,
+    groups=_option_groups(),
     context_settings={"allow_interspersed_args": False},
 )
 @click.argument("command", nargs=-1, metavar="-- COMMAND...")
-@_option("schema", help="SQL to run before each run. Omit it if the program creates its tables.")
-@_option(
-    "migration",
-    help="Verify this file of SQL in place of a program. It is applied in order, and from the start after an error.",
-)
-@_option(
-    "live",
-    metavar="TABLE[=FILE]",
-    help="Let another client insert into this table meanwhile: the rows of the file, or rows like the table's. none "
-    "states that no other client writes. Default: the tables that the program copies and replaces, or whose views it "
-    "changes. Repeatable.",
-)
-@_option(
-    "second_copy",
-    metavar="COMMAND",
-    help="Also run this shell command while the program stands still after each statement. For a second copy of the "
-    "same command, use --faults second-copy.",
-)
-@_option(
-    "against",
-    metavar="URL",
-    help="Use the real ClickHouse with this HTTP address instead of the model. Repeat it for each replica.",
-)
-@_option(
-    "database",
-    metavar="NAME",
-    help="With --against, allow a server that has tables: create this database, and keep the program within it.",
-)
-@_option("keys", metavar="TABLE=COLUMN,...", help="Compare only these columns of a table. Repeatable.")
-@_option("tables", metavar="TABLE,...", help="Compare only these tables. Repeatable.")
-@_option("expect", metavar="TABLE=FILE", help="The table must end with exactly the rows of this file. Repeatable.")
-@_option("assertions", metavar="SQL", help="A query that must be true after each run. Repeatable.")
-@_option("setup", metavar="COMMAND", help="Shell command that refills the source before each run.")
-@_option("teardown", metavar="COMMAND", help="Shell command that removes a run's source after it.")
-@_option(
-    "more_input",
-    metavar="COMMAND",
-    help="Shell command that adds a second part of the input: while the program is down after a fault, or else when "
-    "it has finished the first.",
-)
-@_option(
-    "driver",
-    metavar="COMMAND",
-    help="Shell command that sends requests to the program, at CHSIM_PORT. It survives the program's kills.",
-)
-@_option(
-    "redelivery",
-    metavar="DURATION",
-    help="Wait this long for the source's lease, such as 90s, and start the program again before a loss counts.",
-)
-@_option(
-    "isolated",
-    help="State that runs share nothing, as when CHSIM_RUN_ID names their sources, so that they can run at once.",
-)
-@_option(
-    "sources",
-    metavar="HOST:PORT[=HOW]",
-    help="Let the program use this service, and fault it. It also takes HOST:*, a socket's path, a URL or a "
-    "'$VARIABLE'. =off allows it without faults, =refuse lets the program run without it, and =tcp states that it is "
-    "not HTTP. A file or folder with =off is not restored. Repeatable.",
-)
-@_option(
-    "unwatched",
-    help="Run the program where verify cannot watch it. This protects nothing: the program can reach any server, "
-    "no file is restored, and no source gets faults.",
-)
-@_option("workdir", help="Folder in which the program and the other commands run.")
-@_option(
-    "restart",
-    "/--no-restart",
-    help="State that a scheduler runs the program again after an error or a kill, or that nothing does.",
-)
-@_option(
-    "accept", metavar="GAP,...", help="Pass although the cells with this gap were not shown to be right. Repeatable."
-)
-@_option(
-    "until_idle", metavar="SECONDS", help="Stop a daemon with SIGTERM once it has written nothing for this long."
-)
-@_option("until", metavar="SQL", help="Stop a daemon with SIGTERM once this query is true.")
-@_option(
-    "linger",
-    metavar="SECONDS",
-    help="Stop a daemon this much later, so that faults also hit its polls, rescans and heartbeats.",
-)
-@_option(
-    "routing",
-    show_default=True,
-    help="When the load balancer changes replicas: never, after an error (to any shard or its own), or each time.",
-)
-@_option("faults", metavar="NAME,...", help="Faults to run in place of the default ones; see chsim fault --list.")
-@_option("positions", help="Inject only at the insert with this number. Repeatable.")
-@_option("statements", help="Inject only at the statement with this number. Repeatable.")
-@_option(
-    "schedule",
-    metavar="FAULT@PLACE,...",
-    help="Run only this combination of faults, such as lost-response@insert:2,outage@statement:5,lag.",
-)
-@_option("explore", metavar="N", help="Also run N random schedules with several faults each.")
-@_option(
-    "max_positions",
-    help="Test only a sample of this many inserts, and as many other statements, for each fault. Default: all.",
-)
-@_option("seed", show_default=True, help="Seed of that sample and of --explore.")
-@_option(
-    "exhaustive",
-    help="Run every cell, also those of errors to which the program has reacted alike. This takes much longer.",
-)
-@_option("fail_fast", help="Stop at the first wrong rows.")
-@_option(
-    "budget",
-    metavar="DURATION",
-    help="Stop after this time, such as 90s or 5m; what has not run is a gap. Default: 5m if rows are wrong, "
-    "and otherwise no limit.",
-)
-@_option(
-    "jobs",
-    help="Run up to this many copies of the program at once, each on its own cluster. Default: as many as fit the "
-    "machine if they share nothing, and otherwise 1.",
-)
-@_option("cold", help="Do not fork a Python program from an interpreter that has its libraries loaded.")
-@_option(
-    "split",
-    metavar="I/N",
-    help="Run only part I of N of the faults. chsim merge-reports joins the JSON reports of all parts.",
-)
-@_option(
-    "replicas",
-    show_default=True,
-    help="Replicas in each shard. With one --against, 1 states that production has no other.",
-)
-@_option("shards", help="Number of shards. Default: 1.")
-@_option(
-    "clickhouse_config",
-    help="ClickHouse XML or YAML file, or a folder of them, with the shards, macros, settings and profiles. "
-    "Repeatable.",
-)
-@_option("port", help="Port of CLICKHOUSE_URL. Default: a free one.")
-@_option("native_port", help="Value of CLICKHOUSE_NATIVE_PORT. Default: a free port.")
+@_options(PARAMETERS)
 @clickhouse_version("current, and 24.8 too where the program relies on what has changed")
 @deployment(_DEFAULTS.deployment)
 @configured_names
-@_option("timeout", show_default=True, help="Seconds allowed for each run of the program.")
-@_option("delay", show_default=True, help="Seconds that a slow response or request waits.")
-@_option("outage_attempts", show_default=True, help="An outage ends after this many failed statements.")
-@_option("outage_seconds", show_default=True, help="An outage ends after this many seconds at the latest.")
-@_verbose
-@_format
-@_junit
-@_html
 @click.option(
     "--no-config", is_flag=True, is_eager=True, callback=_load_config, help="Do not read options from a file."
 )
@@ -411,10 +278,7 @@ def verify_clean(against: tuple[str, ...], database: str) -> None:
 
 @click.command("merge-reports")
 @click.argument("files", nargs=-1, required=True, type=_INPUT_FILE, metavar="FILE...")
-@_verbose
-@_format
-@_junit
-@_html
+@_options(REPORT_PARAMETERS)
 def merge_reports(files: tuple[Path, ...], verbose: bool, output: str, junit: Path | None, html: Path | None) -> None:
     """Join the reports of verify --split into one verdict.
 

@@ -9,10 +9,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from clickhouse_sim.verify.options import PARAMETERS
 from clickhouse_sim.verify.options.errors import BadOptions
-from clickhouse_sim.verify.options.values import PARAMETERS, Duration, Location, Parameter
-
-_MAPPINGS = ("keys", "expect", "live", "macros")
+from clickhouse_sim.verify.options.values import Duration, Location, Parameter
 
 
 def check_topology(given: Mapping[str, Any]) -> None:
@@ -61,7 +60,7 @@ def _argument(key: str, value: Any, name: str, folder: Path) -> Any:
     if not parameter.repeatable:
         value = _typed(key, value, parameter)
         return _path(value, folder) if isinstance(parameter.limit, Location) else value
-    if name in _MAPPINGS and isinstance(value, Mapping):
+    if parameter.is_mapping and isinstance(value, Mapping):
         value = [f"{table}={','.join(_items(key, each, parameter))}" for table, each in value.items()]
     items = _items(key, value, parameter)
     if name in ("expect", "live"):

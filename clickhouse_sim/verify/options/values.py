@@ -1,6 +1,6 @@
-"""The values that each option accepts, from the command line, a TOML file or Python. `Options` has the defaults.
+"""Describe an option, and check and convert the values that it accepts.
 
-The command builds its click options from `PARAMETERS`, also for `--help`, so heavy modules are imported on use.
+`--help` imports this module, so the conversions import heavy modules on use.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from enum import StrEnum
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -62,15 +62,39 @@ class Duration:
     """The type of seconds that are given as a number or as a text such as 90s, 5m or 1h30m."""
 
 
-@dataclass(frozen=True, slots=True)
-class Parameter:
-    """`limit` applies to each value. `convert` gets the value, or all values of a repeatable option as a tuple."""
+class Group(StrEnum):
+    """The headings of `--help-all`, in order."""
+
+    COMMON = "Common options"
+    PROGRAM = "The program"
+    SOURCE = "Its source"
+    OTHER_CLIENTS = "Migrations and other clients"
+    RESULT = "The right result"
+    CLUSTER = "The cluster"
+    SERVER = "A real server"
+    FAULTS = "Faults"
+    REPORTS = "Reports and stored options"
+
+
+class Parameter(NamedTuple):
+    """An option. `limit` applies to each value. `convert` gets the value, or a tuple of all if it is repeatable."""
 
     flag: str
+    group: Group
     kind: type = str
     limit: Range | Choice | Location | None = None
     convert: Callable[[Any], Any] | None = None
     repeatable: bool = False
+    is_mapping: bool = False  # its values are NAME=VALUE, so TOML and Python may also give a table
+    off_flag: str = ""
+    help: str = ""
+    metavar: str | None = None
+    show_default: bool = False
+    is_model_only: bool = False  # it describes the throwaway cluster, and has no place beside --against
+    selects_runs: bool = False  # the command that repeats one run leaves it out
+    is_secret: bool = False  # it may have a password, and is never shown as it was given
+    # SQL or shell text, whose credentials are hidden. In another option, `--key password=id` would look like one.
+    is_free_text: bool = False
 
     def parsed(self, value: Any) -> Any:
         """Return a value of the right type in the form that `Options` stores. Raises BadOptions."""
@@ -96,7 +120,7 @@ def seconds_of(duration: str | float) -> float:
     return seconds
 
 
-def _keys(values: tuple[str, ...]) -> dict[str, tuple[str, ...]]:
+def key_columns(values: tuple[str, ...]) -> dict[str, tuple[str, ...]]:
     keys: dict[str, tuple[str, ...]] = {}
     for value in values:
         table = ""
@@ -108,7 +132,7 @@ def _keys(values: tuple[str, ...]) -> dict[str, tuple[str, ...]]:
     return keys
 
 
-def _expected_files(values: tuple[str, ...]) -> dict[str, Path]:
+def expected_files(values: tuple[str, ...]) -> dict[str, Path]:
     files = {}
     for value in values:
         table, _, path = value.partition("=")
@@ -116,15 +140,15 @@ def _expected_files(values: tuple[str, ...]) -> dict[str, Path]:
             raise BadValue(f"{value!r} is not TABLE=FILE.")
         if table in files:
             raise BadValue(f"{table} is named twice. Put its rows into one file.")
-        files[table] = _INPUT_FILE.checked(path)
+        files[table] = INPUT_FILE.checked(path)
     return files
 
 
-def _live_tables(values: tuple[str, ...]) -> dict[str, Path | None] | None:
+def live_tables(values: tuple[str, ...]) -> dict[str, Path | None] | None:
     if not values:
         return None
-    tables = dict.fromkeys(_table_names(tuple(value for value in values if "=" not in value)))
-    files = _expected_files(tuple(value for value in values if "=" in value))
+    tables = dict.fromkeys(table_names(tuple(value for value in values if "=" not in value)))
+    files = expected_files(tuple(value for value in values if "=" in value))
     if "none" not in tables:
         return {**tables, **files}
     if len(tables) + len(files) > 1:
@@ -136,13 +160,13 @@ def _names(values: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(name.strip() for value in values for name in value.split(",")))
 
 
-def _table_names(values: tuple[str, ...]) -> tuple[str, ...]:
+def table_names(values: tuple[str, ...]) -> tuple[str, ...]:
     if "" in (names := _names(values)):
         raise BadValue("a table name is empty.")
     return names
 
 
-def _gap_names(values: tuple[str, ...]) -> tuple[str, ...]:
+def gap_names(values: tuple[str, ...]) -> tuple[str, ...]:
     from clickhouse_sim.verify.coverage import GAPS
 
     if unknown := [name for name in _names(values) if name not in GAPS]:
@@ -150,7 +174,7 @@ def _gap_names(values: tuple[str, ...]) -> tuple[str, ...]:
     return _names(values)
 
 
-def _fault_names(values: tuple[str, ...]) -> tuple[str, ...]:
+def fault_names(values: tuple[str, ...]) -> tuple[str, ...]:
     from clickhouse_sim.faults.catalog import fault_named
     from replica.api.errors import BadArguments
 
@@ -160,7 +184,7 @@ def _fault_names(values: tuple[str, ...]) -> tuple[str, ...]:
         raise BadValue(f"{error.message}.") from None
 
 
-def _sources(values: tuple[str, ...]) -> tuple[str, ...]:
+def source_names(values: tuple[str, ...]) -> tuple[str, ...]:
     if not values:
         return ()
     from clickhouse_sim.verify.options.source_names import without_url
@@ -168,19 +192,19 @@ def _sources(values: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(map(without_url, values))
 
 
-def _part(value: str) -> tuple[int, int]:
+def part_of_split(value: str) -> tuple[int, int]:
     found = re.fullmatch(r"([0-9]{1,4})/([0-9]{1,4})", value.strip())
     if not (found and 1 <= int(found[1]) <= int(found[2])):
         raise BadValue(f"{value!r} is not I/N with I from 1 to N, such as 2/3.")
     return int(found[1]), int(found[2])
 
 
-def _clusters(values: tuple[str, ...]) -> tuple[str, ...]:
+def cluster_names(values: tuple[str, ...]) -> tuple[str, ...]:
     _check_names(values, {})
     return tuple(dict.fromkeys(values))
 
 
-def _macros(values: tuple[str, ...]) -> dict[str, str]:
+def macro_values(values: tuple[str, ...]) -> dict[str, str]:
     macros: dict[str, str] = {}
     for text in values:
         name, equals, value = text.partition("=")
@@ -204,7 +228,7 @@ def _check_names(clusters: tuple[str, ...], macros: dict[str, str]) -> None:
         raise BadValue(f"{error.message}.") from None
 
 
-def _release(text: str) -> str:
+def release_name(text: str) -> str:
     from replica.api.errors import BadArguments
     from replica.definition.metadata.releases import parse_release
 
@@ -214,71 +238,12 @@ def _release(text: str) -> str:
         raise BadValue(f"{error.message}.") from None
 
 
-def _deployment(name: str) -> str:
+def deployment_name(name: str) -> str:
     from replica.protocol.configured import DEPLOYMENTS
 
     return Choice(DEPLOYMENTS).checked(name)
 
 
-_INPUT_FILE = Location(dir_okay=False)
-_OUTPUT_FILE = Location(dir_okay=False, writable=True)
-_SECONDS = Range(0.1, 86_400)
-# By the name of the field of `Options`. The last four choose the reports, and are not fields.
-PARAMETERS = {
-    "command": Parameter("command", repeatable=True),
-    "schema": Parameter("--schema", limit=_INPUT_FILE),
-    "migration": Parameter("--migration", limit=_INPUT_FILE),
-    "live": Parameter("--live", convert=_live_tables, repeatable=True),
-    "second_copy": Parameter("--second-copy"),
-    "against": Parameter("--against", repeatable=True),
-    "database": Parameter("--database"),
-    "keys": Parameter("--key", convert=_keys, repeatable=True),
-    "tables": Parameter("--tables", convert=_table_names, repeatable=True),
-    "expect": Parameter("--expect", convert=_expected_files, repeatable=True),
-    "assertions": Parameter("--assert", repeatable=True),
-    "setup": Parameter("--setup"),
-    "teardown": Parameter("--teardown"),
-    "more_input": Parameter("--more-input"),
-    "driver": Parameter("--driver"),
-    "redelivery": Parameter("--redelivery", Duration),
-    "isolated": Parameter("--isolated", bool),
-    "sources": Parameter("--source", convert=_sources, repeatable=True),
-    "unwatched": Parameter("--unwatched", bool),
-    "workdir": Parameter("--workdir", limit=Location(file_okay=False)),
-    "restart": Parameter("--restart", bool),
-    "accept": Parameter("--accept", convert=_gap_names, repeatable=True),
-    "until_idle": Parameter("--until-idle", float, _SECONDS),
-    "until": Parameter("--until"),
-    "linger": Parameter("--linger", float, Range(0, 86_400)),
-    "routing": Parameter("--routing", limit=Choice(("sticky", "failover", "failover-in-shard", "round-robin"))),
-    "faults": Parameter("--faults", convert=_fault_names, repeatable=True),
-    "positions": Parameter("--position", int, Range(1), repeatable=True),
-    "statements": Parameter("--statement", int, Range(1), repeatable=True),
-    "schedule": Parameter("--schedule"),
-    "explore": Parameter("--explore", int, Range(0)),
-    "max_positions": Parameter("--max-positions", int, Range(1)),
-    "seed": Parameter("--seed", int),
-    "exhaustive": Parameter("--exhaustive", bool),
-    "fail_fast": Parameter("--fail-fast", bool),
-    "budget": Parameter("--budget", Duration),
-    "jobs": Parameter("--jobs", int, Range(1, 32)),
-    "cold": Parameter("--cold", bool),
-    "split": Parameter("--split", convert=_part),
-    "replicas": Parameter("--replicas", int, Range(1, 32)),
-    "shards": Parameter("--shards", int, Range(1, 32)),
-    "clickhouse_config": Parameter("--clickhouse-config", limit=Location(), repeatable=True),
-    "port": Parameter("--port", int, Range(0, 65535)),
-    "native_port": Parameter("--native-port", int, Range(0, 65535)),
-    "clickhouse_version": Parameter("--clickhouse-version", convert=_release),
-    "deployment": Parameter("--deployment", convert=_deployment),
-    "clusters": Parameter("--cluster", convert=_clusters, repeatable=True),
-    "macros": Parameter("--macro", convert=_macros, repeatable=True),
-    "timeout": Parameter("--timeout", float, _SECONDS),
-    "delay": Parameter("--delay", float, Range(0, 3000)),
-    "outage_attempts": Parameter("--outage-attempts", int, Range(1)),
-    "outage_seconds": Parameter("--outage-seconds", float, _SECONDS),
-    "verbose": Parameter("--verbose", bool),
-    "output": Parameter("--format", limit=Choice(("pretty", "json"))),
-    "junit": Parameter("--junit", limit=_OUTPUT_FILE),
-    "html": Parameter("--html", limit=_OUTPUT_FILE),
-}
+INPUT_FILE = Location(dir_okay=False)
+OUTPUT_FILE = Location(dir_okay=False, writable=True)
+SECONDS = Range(0.1, 86_400)

@@ -122,7 +122,7 @@ def store(text, name="chsim.toml"):
 def test_every_option_has_a_flag_with_the_same_default(parse):
     given, default = parse(FLAGS), Options(("load",))
     unset = [each.name for each in fields(Options) if getattr(given, each.name) == getattr(default, each.name)]
-    assert (unset, parse("load")) == (["schedule", "no_config", "clickhouse_config", "migration"], default)
+    assert (unset, parse("load")) == (["migration", "clickhouse_config", "schedule", "no_config"], default)
 
 
 def test_a_migration_and_a_command_replace_each_other(parse):
