@@ -211,8 +211,7 @@ class Report:
 
     `inserts`, `rows`, `statements`, `refused` and `sent` describe the run without faults. `stated` names the options
     that state the right result. `assumed` and `untested` are short phrases that limit a pass, and `notes` are
-    sentences that state facts. A doubt is a gap: only chsim up to 0.7 wrote `warnings`, and each prevents a pass.
-    `hint` says why runs went one at a time.
+    sentences that state facts. A doubt is never a note, but a gap. `hint` says why runs went one at a time.
 
     An entry of `runs` can stand for several `executions` of the program, and each of those for several `starts`.
     At most `jobs` ran at once. The first of `assumed` is the deployment, and the next three matter most.
@@ -237,7 +236,6 @@ class Report:
     accepted: list[str] = field(default_factory=list)
     sent: list[StatementSummary] = field(default_factory=list)
     stated: list[str] = field(default_factory=list)
-    warnings: list[str] = field(default_factory=list)
     against: list[str] = field(default_factory=list)  # the real servers, without passwords
     executions: int = 0
     starts: int = 0
@@ -253,10 +251,7 @@ class Report:
 
     @property
     def verdict(self) -> Verdict:
-        verdict = verdict_of(self.coverage, self.accepted)
-        if self.warnings and verdict is Verdict.EXACTLY_ONCE:
-            return Verdict.INCONCLUSIVE
-        return verdict
+        return verdict_of(self.coverage, self.accepted)
 
     @property
     def passed(self) -> bool:

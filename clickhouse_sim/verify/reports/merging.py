@@ -24,6 +24,7 @@ from clickhouse_sim.verify.reports.text_report import report_lines
 from replica.api.commands.serialization import from_record
 
 _ADVICE = "Write each part with chsim verify --split I/N --format json"
+_NOT_FIELDS = ("verdict", "exit_code", "warnings")  # only reports up to version 0.8.0 have the last
 _RANKS = {name: place for place, name in enumerate(("", *FAULTS))}  # no fault, then the order of the catalog
 
 
@@ -33,7 +34,7 @@ def parse_part(name: str, data: bytes) -> Report:
         record = json.loads(data)
         report = _report(record)
         is_intact = verdict_of(report.coverage, report.accepted) == record["verdict"]
-        _turn_warnings_into_gaps(report)
+        _add_warnings_as_gaps(report, record.get("warnings", ()))
         is_intact = is_intact and bool(list(report_lines(report)))
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         is_intact = False
@@ -45,7 +46,7 @@ def parse_part(name: str, data: bytes) -> Report:
 
 
 def _report(record: dict[str, Any]) -> Report:
-    report = Report(**{key: value for key, value in record.items() if key not in ("verdict", "exit_code")})
+    report = Report(**{key: value for key, value in record.items() if key not in _NOT_FIELDS})
     report.runs, report.unjudged = ([from_record(Run, each) for each in record[key]] for key in ("runs", "unjudged"))
     report.refused, report.sent = (
         [from_record(StatementSummary, each) for each in record.get(key, ())] for key in ("refused", "sent")
@@ -79,15 +80,14 @@ def _add_coverage(report: Report, promoted: int) -> None:
     report.set_runs(runs)
 
 
-def _turn_warnings_into_gaps(report: Report) -> None:
+def _add_warnings_as_gaps(report: Report, warnings: Sequence[str]) -> None:
     """Complete a report up to version 0.7.0, which could pass beside a warning."""
-    for warning in report.warnings:
+    for warning in warnings:
         cause = Cause(
             EARLIER_WARNING, " ".join(warning.split()), "Verify again with this release, which names the gap."
         )
         report.coverage.append(Cells("", Verdict.INCONCLUSIVE, EARLIER_WARNING))
         report.runs.append(Run("", 0, Verdict.INCONCLUSIVE, "", cause, gap=EARLIER_WARNING))
-    report.warnings = []
 
 
 def merged(parts: Mapping[str, Report]) -> Report:
@@ -95,7 +95,7 @@ def merged(parts: Mapping[str, Report]) -> Report:
     reports = [report for report, _ in _in_order(parts)]
     whole = replace(reports[0], coverage=_joined_coverage(reports), split=None, hint="")
     whole.set_runs(_joined_runs(reports))
-    for name in ("notes", "assumed", "warnings"):
+    for name in ("notes", "assumed"):
         setattr(whole, name, list(dict.fromkeys(text for report in reports for text in getattr(report, name))))
     for name in ("executions", "starts", "executed_statements"):
         setattr(whole, name, sum(getattr(report, name) for report in reports))

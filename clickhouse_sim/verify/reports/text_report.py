@@ -141,7 +141,6 @@ def remarks(report: Report) -> Iterator[str]:
         yield "Assumed:"
         yield from (f"  - {_flat(phrase)}" for phrase in report.assumed)
     yield from _service_lines(report)
-    yield from (f"Warning: {_flat(warning)}" for warning in report.warnings)
 
 
 def _service_lines(report: Report) -> Iterator[str]:

@@ -17,9 +17,12 @@ def passing(**fields):
     return Report("load", "26.11", 0, coverage=[Cells("lost-request", Verdict.EXACTLY_ONCE)], **fields)
 
 
-def test_a_report_with_a_warning_does_not_pass():
-    assert passing().passed
-    assert passing(warnings=["Twice."]).record()["exit_code"] == 3
+@pytest.mark.parametrize("stored", [{}, {"warnings": []}], ids=["current", "0.8.0"])
+def test_a_report_has_no_warnings_and_an_empty_stored_list_changes_nothing(stored):
+    record = passing(split=Split(1, 1, "digest", False)).record() | stored
+    whole = merged({"1.json": parse_part("1.json", json.dumps(record).encode())})
+    assert whole.passed
+    assert "warnings" not in whole.record()
 
 
 def test_a_stored_pass_with_a_warning_opens_but_does_not_merge_into_a_pass():

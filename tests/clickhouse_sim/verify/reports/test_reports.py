@@ -162,7 +162,7 @@ def test_the_users_text_is_escaped_everywhere():
     text = "<img>\x1b[2J\nPASSED <img>"
     bad = statement(f"SELECT '{text}'", "BAD", error=text, stale=("<img>",))
     run = failure(bad, verdict=Verdict.GAVE_UP, output=text, schedule="<img>")
-    whole = report(run, refused=[bad], sent=[replace(bad, number=1)], warnings=[text])
+    whole = report(run, refused=[bad], sent=[replace(bad, number=1)], notes=[text])
     assert not re.search("\x1b|^PASSED", report_text(whole), re.MULTILINE)
     assert not re.search("\x1b|<img>", html_page(whole))
     assert "SELECT '<img>" in ElementTree.fromstring(junit_xml(whole)).find(".//error").text
