@@ -15,7 +15,16 @@ from clickhouse_sim.sql.text.script import next_statement, substitute
 from clickhouse_sim.verify.history.facts import Facts
 from clickhouse_sim.verify.history.scope import CURRENT_TIME
 from replica.api.errors import AccessDenied, ClickHouseError
-from replica.definition.sql_engine.syntax import Node, children, name_parts, parse, settings_of, string_of, walk
+from replica.definition.sql_engine.syntax import (
+    Node,
+    NoJsonForm,
+    children,
+    name_parts,
+    parse,
+    settings_of,
+    string_of,
+    walk,
+)
 
 _KINDS = {
     f"{name}Query": kind
@@ -29,7 +38,7 @@ _KINDS = {
     }.items()
     for name in names.split()
 } | {"TransactionControl": Kind.SESSION}
-_READ_WITHOUT_TREE = re.compile(r"AST node of type '(?:Show|SHOW|Exists|Describe|CheckGrant)")
+_READS_WITHOUT_TREE = ("Show", "SHOW", "Exists", "Describe", "CheckGrant")  # how their node types begin
 _DROP_FUNCTION = re.compile(r"DROP FUNCTION (?:IF EXISTS )?`?(\w+)`?(?: ON CLUSTER ['`]?([\w{}-]+)['`]?)?", re.I)
 _SESSION_ONLY = re.compile(r"SET ROLE [\w,]+", re.IGNORECASE)
 _ANOTHER_STATEMENT = re.compile(r"PARALLEL\s+WITH\b", re.IGNORECASE)
@@ -148,17 +157,21 @@ def facts_of(text: str, context: Context | None = None) -> Facts:
 
 
 def _parsed(sql: str, context: Context) -> Node:
+    """Return the tree of a statement, or an empty one if it has none and cannot change a table.
+
+    The engine has no JSON form of some statements. Of those that write, only DROP FUNCTION can be described.
+    """
     try:
         return parse(substitute(sql, context.parameters))
     except ClickHouseError as error:
         first = [token[0].upper() for token in islice(tokens(sql), 1)]
         is_query = first in ([], ["SELECT"]) and "PARALLEL" not in sql.upper()  # the server reports its mistakes
-        if is_query or _SESSION_ONLY.fullmatch(sql.strip("; \n")) or _READ_WITHOUT_TREE.match(error.message):
+        if is_query or _SESSION_ONLY.fullmatch(sql.strip("; \n")):
             return {}
         if found := _DROP_FUNCTION.fullmatch(" ".join(sql.split()).rstrip("; ")):
             return {"type": "DropFunctionQuery", "function_name": found[1], "cluster": found[2] or ""}
-        if error.message.startswith("AST node"):
-            return {"type": "Unknown"}
+        if isinstance(error, NoJsonForm):
+            return {} if error.node_type.startswith(_READS_WITHOUT_TREE) else {"type": "Unknown"}
         raise
 
 

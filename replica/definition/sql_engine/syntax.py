@@ -19,17 +19,28 @@ MAX_LEVELS = 300
 """Nested calls or chained operators. Each takes three levels of JSON, of the 1,000 that Python 3.11 can parse."""
 
 _MAX_JSON_DEPTH = 3 * MAX_LEVELS + 20  # with the statement around the expression
+_NO_JSON_FORM = "AST node of type '"  # the engine names the node only in this message
 _TOO_DEEP = f"the statement is nested too deeply: use at most {MAX_LEVELS} levels of calls and operators"
 
 
+class NoJsonForm(BadArguments):
+    """A statement is valid, but the engine cannot write one of its nodes as JSON, as in DESCRIBE or GRANT."""
+
+    node_type = ""  # the beginning of that node's id (IAST::getID), such as DescribeQuery or "SHOW USERS query"
+
+
 def parse(sql: str) -> Node:
-    """Return a new tree of one statement. Raises SqlSyntaxError, and BadArguments if it has no JSON form."""
+    """Return a new tree of one statement. Raises SqlSyntaxError and NoJsonForm."""
     try:
         tree: Node = json.loads(_call("parseQueryToJSON", sql))
     except BadArguments as error:
-        if "ASTObjectTypeArgument" not in error.message or (hidden := hide_json_arguments(sql)) == sql:
+        if not error.message.startswith(_NO_JSON_FORM):
             raise
-        return parse(hidden)
+        unwritten = NoJsonForm(error.message)
+        unwritten.node_type = error.message.removeprefix(_NO_JSON_FORM).partition("'")[0]
+        if unwritten.node_type == "ASTObjectTypeArgument" and (hidden := hide_json_arguments(sql)) != sql:
+            return parse(hidden)
+        raise unwritten from None
     except RecursionError:
         raise TooDeepAst(_TOO_DEEP) from None
     return tree
