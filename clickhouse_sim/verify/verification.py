@@ -59,10 +59,17 @@ from clickhouse_sim.verify.search.plan.stages import Purpose, Stages
 from clickhouse_sim.verify.search.plan.sweeps import Decision
 from clickhouse_sim.verify.search.plan.table import Ending, Plan, tabulated
 from clickhouse_sim.verify.search.progress import Progress, Watcher
-from clickhouse_sim.verify.search.remarks import assumptions, gaps_of_tasks, notes_of_baseline, notes_of_tasks
+from clickhouse_sim.verify.search.remarks import (
+    assumptions,
+    check_sources,
+    gaps_of_tasks,
+    notes_of_baseline,
+    notes_of_tasks,
+    service_gaps,
+    services_of,
+)
 from clickhouse_sim.verify.search.scheduling.ports import Disturbed
 from clickhouse_sim.verify.search.scheduling.scheduler import Scheduler
-from clickhouse_sim.verify.search.services import check_sources, service_gaps, services_of
 from clickhouse_sim.verify.search.tasks import Result, Task, run_entry
 from clickhouse_sim.verify.search.time_limit import TimeLimit
 from clickhouse_sim.verify.search.variants.variants import VARIANTS

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from numbers import Number
@@ -17,10 +17,11 @@ from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.reading.expected_file import file_format, read_expected
 from clickhouse_sim.verify.reading.inputs import as_usage_error
-from clickhouse_sim.verify.reading.operands import seen_values
 from clickhouse_sim.verify.reading.rows import read_rows
 from replica.api import errors
 from replica.api.errors import BadArguments, ClickHouseError
+from replica.definition.sql_engine.syntax import Node, children, copied, parse, to_sql, walk
+from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 from replica.schema import TableSchema
 
@@ -37,6 +38,17 @@ _NOT_READY = (
     errors.KeeperException,
     errors.Aborted,
 )
+
+_RunQuery = Callable[[str], Sequence[object]]
+"""Returns the values of all rows, one row after the other. Raises ClickHouseError."""
+_CONNECTIVES = ("and", "or", "xor", "not")
+_COMPARISONS = (
+    *("equals", "notEquals", "less", "lessOrEquals", "greater", "greaterOrEquals", "isNotDistinctFrom"),
+    *("like", "notLike", "ilike", "notILike", "match", "startsWith", "endsWith"),
+    *("isNull", "isNotNull", "empty", "notEmpty", "has", "hasAll", "hasAny"),
+)
+_MEMBERSHIPS = ("in", "notIn", "globalIn", "globalNotIn")  # the right side is a set, which cannot be selected
+_OPERAND_WIDTH = 60
 
 
 class Reader(Protocol):
@@ -143,7 +155,7 @@ def _answer(sql: str, reader: Reader, replica: str, *, is_first: bool) -> Answer
             raise BadOptions(f"{_option(sql)}: {error.message}") from None
         return Answer(replica, error=error.message)
     # The tables are gone by the time the run is judged, so the operands must be read now.
-    operands = "" if all(values) else seen_values(sql, partial(reader.values, replica=replica))
+    operands = "" if all(values) else _seen_values(sql, partial(reader.values, replica=replica))
     return Answer(replica, frozenset(values), operands)
 
 
@@ -170,3 +182,69 @@ def _shown(sql: str) -> str:
 
 def _option(sql: str) -> str:
     return f"--assert {_shown(sql)!r}"
+
+
+def _seen_values(sql: str, run_query: _RunQuery) -> str:
+    """Describe the values behind a false assertion: for `SELECT sum(amount) = 600 FROM totals`, the sum.
+
+    They come from the first row that is not true. Return "" if they cannot be selected.
+    """
+    with suppress(ClickHouseError):
+        tree = parse(sql)
+        for select in children(tree, "list_of_selects"):
+            if select["type"] == "SelectQuery" and (found := _in_select(select, run_query)):
+                return found
+    return ""
+
+
+def _in_select(select: Node, run_query: _RunQuery) -> str:
+    """Select the operands beside the conditions, so that both come from the same rows and aliases stay defined."""
+    conditions = children(select, "select")
+    keys = [key for key in children(select, "group_by") if key["type"] in ("Identifier", "Function")]
+    nodes = [*keys, *(operand for condition in conditions for operand in _operands(condition))]
+    operands = {node.get("alias") or to_sql(node): node for node in nodes}
+    if not operands or any(node["type"].endswith(("Asterisk", "Matcher")) for node in conditions):
+        return ""
+    extended = copied(select)
+    extended["select"]["children"] += map(_as_text, operands.values())
+    values, width = run_query(to_sql(extended)), len(conditions) + len(operands)
+    rows = [values[start : start + width] for start in range(0, len(values), width)]
+    false = [row[len(conditions) :] for row in rows if not all(row[: len(conditions)])]
+    if not false:
+        return ""
+    text = ", ".join(
+        f"`{_shown_value(name)}` is {_shown_value(value)}" for name, value in zip(operands, false[0], strict=True)
+    )
+    return f"{text}, in the first of {counted(len(false), 'such row')}" if false[1:] else text
+
+
+def _operands(condition: Node) -> Iterator[Node]:
+    """Yield what a condition compares, apart from constants. Any other expression is its own operand."""
+    name = condition["name"] if condition["type"] == "Function" else ""
+    arguments = children(condition, "arguments")
+    if name in _CONNECTIVES:
+        for argument in arguments:
+            yield from _operands(argument)
+        return
+    compared = [condition]
+    if name in _COMPARISONS:
+        compared = arguments
+    elif name in _MEMBERSHIPS:
+        compared = arguments[:1]
+    yield from (node for node in compared if not _is_literal(node))
+
+
+def _is_literal(node: Node) -> bool:
+    parts = (part for part in walk(node) if part["type"] not in ("Literal", "ExpressionList"))
+    return all(part["type"] == "Function" and part["name"] in ("array", "tuple", "negate") for part in parts)
+
+
+def _as_text(operand: Node) -> Node:
+    """The server formats the value, so that it reads the same on both backends."""
+    return {"type": "Function", "name": "toString", "arguments": {"type": "ExpressionList", "children": [operand]}}
+
+
+def _shown_value(value: object) -> str:
+    if value is None:
+        return "NULL"
+    return abbreviated(" ".join(redacted(str(value)).split()), _OPERAND_WIDTH) or "empty"

@@ -2,25 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.query_settings import amount
 from clickhouse_sim.throwaway.replica_set import ReplicaSet
-from clickhouse_sim.verify.backends.model.lag.lag import Lag
-from clickhouse_sim.verify.backends.model.merges import merge_parts
+from clickhouse_sim.verify.backends.model.lag.lag import STOP_REPLICATION, Lag, identity
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.conditions import BackendConditions
 from clickhouse_sim.verify.history.places import Places
 from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.injection.firing import Firing
+from clickhouse_sim.verify.injection.lag import BLOCKED_SECONDS
 from clickhouse_sim.verify.injection.listener import Listener
 from clickhouse_sim.verify.options import Options
-from replica.api.errors import TimeoutExceeded
+from replica.api.commands import Action, OptimizeTable
+from replica.api.errors import ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import Point
 
 
@@ -121,7 +123,7 @@ class Faults(Firing):
         if fault.effect is Effect.LOSE_POWER:
             await self._lag.sends.lose_unsynced(server)
         if fault.effect is Effect.MERGE_SOURCE:
-            await merge_parts(self._replicas, self._lag, self.hits[-1].statement.reads)
+            await _merge_parts(self._replicas, self._lag, self.hits[-1].statement.reads)
             fault = replace(fault, effect=Effect.FAIL)
         await self._replicas.host(server).injector.fire(fault, table, 0)
 
@@ -147,3 +149,29 @@ def _reports_timeout(context: Context) -> bool:
         "throw_only_active",
         "none_only_active",
     )
+
+
+async def _merge_parts(replicas: ReplicaSet, lag: Lag, names: Collection[str]) -> None:
+    """Merge each partition of these tables into one part now, as the background may at any time.
+
+    A server on which the program has stopped merges or replication keeps its parts.
+    """
+    copies = [
+        (host, table)
+        for host in list(replicas.running.values())
+        for table in host.server.stored_tables()
+        if table.full_name in names
+    ]
+    for host, table in copies:
+        await lag.catch_up_copy((host.name, identity(table)))
+    for host, table in copies:
+        if any(map(table.blockers.is_stopped, (Action.MERGES, *STOP_REPLICATION))):
+            continue
+        database, name = table.definition.database, table.definition.table
+        for partition_id in list(table.store.active.partition_ids()):  # OPTIMIZE stops at the first that it skips
+            command = OptimizeTable(
+                database, name, partition_id=partition_id, final=True, skip_merged_partitions=True
+            )
+            with suppress(TimeoutError, ClickHouseError):  # what cannot merge keeps its parts in production too
+                async with asyncio.timeout(BLOCKED_SECONDS):
+                    await host.call(host.server.table(database, name).optimize(command))

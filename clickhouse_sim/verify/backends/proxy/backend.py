@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import re
 import time
+import uuid
+from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import cache, partial
 
 from clickhouse_sim.cluster.settings import LOOPBACK
+from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.query.mirror.definitions import quoted
+from clickhouse_sim.sql.session.context import Context
+from clickhouse_sim.sql.text.lexer import tokens
+from clickhouse_sim.sql.text.references import TableName
+from clickhouse_sim.sql.text.script import split_script
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.proxy.blind_spots import blind_spots, row_counts
 from clickhouse_sim.verify.backends.proxy.contents import (
@@ -21,9 +29,10 @@ from clickhouse_sim.verify.backends.proxy.contents import (
 from clickhouse_sim.verify.backends.proxy.execution import execute
 from clickhouse_sim.verify.backends.proxy.ownership.admission import WRONG_ACCOUNT, explained, reserved
 from clickhouse_sim.verify.backends.proxy.ownership.guard import Guard
+from clickhouse_sim.verify.backends.proxy.ownership.ledger import PREFIX, Ledger
+from clickhouse_sim.verify.backends.proxy.ownership.replication import has_path
 from clickhouse_sim.verify.backends.proxy.protocols.listener import Proxy
 from clickhouse_sim.verify.backends.proxy.protocols.native_packets import find_native_port
-from clickhouse_sim.verify.backends.proxy.schema import apply_schema
 from clickhouse_sim.verify.backends.proxy.trial import Trial
 from clickhouse_sim.verify.history.conditions import BackendConditions
 from clickhouse_sim.verify.history.observation import Exit, Observation
@@ -39,7 +48,7 @@ from clickhouse_sim.verify.reading.inputs import as_usage_error
 from clickhouse_sim.verify.reading.stated import check_options, is_reached, read_stated
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.statements.definitions import definitions_in
-from clickhouse_sim.verify.statements.description import facts_of
+from clickhouse_sim.verify.statements.description import Description, context_after, describe, engines_in, facts_of
 from replica.api.errors import AccessDenied, ClickHouseError, SqlSyntaxError
 from replica.protocol.quoting import backquote
 
@@ -101,7 +110,7 @@ class ServerBackend:
         self._trial = self._run.enter_context(closing(trial))
         self._proxy.use(trial)
         with as_usage_error(f"Cannot apply {options.schema}"):
-            apply_schema(self._schema, self._ledgers, self._proxy, options.database)
+            _apply_schema(self._schema, self._ledgers, self._proxy, options.database)
         return trial.history
 
     def start(self) -> None:
@@ -207,3 +216,62 @@ class ServerBackend:
 
     def _find_native_port(self, server: Server) -> int:
         return find_native_port(server, self._ledgers[self._servers.index(server)].table)
+
+
+def _apply_schema(script: str, ledgers: Sequence[Ledger], proxy: Proxy, database: str) -> None:
+    """Apply `--schema` through the proxy, so that the same guard and ledger cover it. Raises ClickHouseError.
+
+    As on the model, a definition reaches every server without ON CLUSTER.
+    """
+    context = Context(database or ledgers[0].server.database)
+    for number, text in enumerate(split_script(script), start=1):
+        try:
+            statement, table_id = describe(text.sql, context), str(uuid.uuid4())
+            parameters = {f"param_{name}": value for name, value in context.parameters.items()}
+            if context.database != database:
+                parameters["database"] = context.database
+            if _creates_unused(database, statement, ledgers):
+                for ledger in ledgers:  # the schema may choose another engine
+                    _entrance(ledger.server, proxy).query(f"DROP DATABASE IF EXISTS {backquote(database)}")
+            for server in (ledger.server for ledger in _recipients(statement, ledgers)):
+                sql = _with_path(statement, table_id, server.name) + (f"\n{text.data}" if text.data else "")
+                _entrance(server, proxy).query(sql, **{**context.settings, **parameters})
+            context = context_after(statement, context)
+        except ClickHouseError as error:
+            raise type(error)(f"statement {number} ({text.beginning}): {error.message}") from None
+
+
+def _entrance(server: Server, proxy: Proxy) -> Server:
+    return replace(server, host=LOOPBACK, port=proxy.ports[server.name], is_secure=False)
+
+
+def _creates_unused(database: str, statement: Description, ledgers: Sequence[Ledger]) -> bool:
+    """Return True for a CREATE DATABASE that would fail only because verify has created that of `--database`."""
+    if statement.type != "Create" or statement.targets != [TableName(database, "")]:
+        return False
+    return not (statement.tree.get("if_not_exists") or any(ledger.tables for ledger in ledgers))
+
+
+def _recipients(statement: Description, ledgers: Sequence[Ledger]) -> Sequence[Ledger]:
+    if statement.kind is Kind.SESSION:
+        return []  # each later statement carries its effect
+    is_replicated = any(table.path for table in filter(None, map(ledgers[0].tables.get, statement.targets)))
+    if statement.type in ("Alter", "CreateIndex", "DropIndex"):
+        is_local = not is_replicated or any("SETTING" in c["command_type"] for c in statement.alterations)
+    else:
+        is_local = statement.kind is Kind.DDL
+    return ledgers if is_local and not statement.cluster else ledgers[:1]
+
+
+def _with_path(statement: Description, table_id: str, replica: str) -> str:
+    """Without ON CLUSTER, the servers cannot agree on {uuid}, which the default ZooKeeper path contains."""
+    sql = statement.sql
+    for engine in engines_in(statement.tree):
+        if statement.cluster or not engine["name"].startswith("Replicated"):
+            continue
+        end = next((token.end() for token in tokens(sql) if token[0] == engine["name"]), 0)
+        if has_path(engine) or not end:
+            return sql[:end] + sql[end:].replace("{uuid}", table_id, 1)
+        arguments, rest = f"('/{PREFIX}_{table_id}', '{replica}'", re.sub(r"^\s*\(\s*\)", "", sql[end:]).lstrip()
+        return sql[:end] + (f"{arguments}, {rest[1:]}" if rest.startswith("(") else f"{arguments}) {rest}")
+    return sql

@@ -16,7 +16,7 @@ import select
 import socket
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
@@ -26,9 +26,10 @@ from subprocess import Popen
 from typing import NamedTuple
 from weakref import WeakSet
 
+import psutil
+
 from clickhouse_sim.verify.options.errors import BadOptions, Refused
 from clickhouse_sim.verify.program.confinement.addresses import UNREADABLE, Address, address_of
-from clickhouse_sim.verify.program.confinement.callers import run_of
 from clickhouse_sim.verify.program.confinement.datagrams import SENDS, Datagrams
 from clickhouse_sim.verify.program.confinement.files.changes import SIGNATURES, Change, Kind, resolved
 from clickhouse_sim.verify.program.confinement.files.guard import Ending, FileGuard
@@ -36,7 +37,8 @@ from clickhouse_sim.verify.program.confinement.routes import RemoteRoute, Route,
 from clickhouse_sim.verify.program.confinement.seccomp import FOREIGN, Call, filter_this_thread, held_call
 from clickhouse_sim.verify.program.confinement.sockets import has_listener
 from clickhouse_sim.verify.program.processes.orphans import REAP_SECONDS, Orphans
-from clickhouse_sim.verify.program.processes.watchdog import folder_prefix
+from clickhouse_sim.verify.program.processes.processes import STATE_VARIABLE
+from clickhouse_sim.verify.program.processes.watchdog import folder_prefix, state_beside
 
 _TIMERS = {"setitimer": 1, "timer_settime": 2}  # with the argument that points to the interval
 # What comes with a message: the seccomp listener of a start, or a connection to a `Route` or to a run.
@@ -266,7 +268,7 @@ class SharingMonitor:
                 self._hand_over(call, UNREADABLE, self._routes.get((start.run, start.role)))
 
     def _run_of(self, call: Call, start: Origin) -> str:
-        return run_of(call, {run for run, _ in self._routes}) if start.is_parent else start.run
+        return _run_of_caller(call, {run for run, _ in self._routes}) if start.is_parent else start.run
 
     def _note(self, error: OSError) -> None:
         """Any error but these means that the caller has ended, or that its call is invalid."""
@@ -276,7 +278,7 @@ class SharingMonitor:
     def _is_used_twice(self, use: str, call: Call) -> bool:
         runs = self._runs[use]
         if len(runs) < 2:
-            runs.add(run_of(call, {run for run, _ in self._routes}) or str(os.getsid(call.thread)))
+            runs.add(_run_of_caller(call, {run for run, _ in self._routes}) or str(os.getsid(call.thread)))
         return len(runs) > 1
 
     def _bind(self, call: Call, start: Origin) -> None:
@@ -379,3 +381,30 @@ def _is_open_to_all(address: Address) -> bool:
 def _is_periodic(call: Call) -> bool:
     pointer = call.arguments[_TIMERS[call.name]]
     return bool(pointer) and any(call.read(pointer, 16))
+
+
+def _run_of_caller(call: Call, runs: Container[str]) -> str:
+    """Return the caller's state folder, or an empty string. Raises OSError.
+
+    Its variables are gone after `env -i` or a change of its title. Its output may then show the run, or an
+    ancestor that belongs to one of the `runs`.
+    """
+    run = _shown_by(call.thread)
+    if not run:
+        with suppress(OSError, psutil.Error):
+            ancestors = [each.pid for each in psutil.Process(call.thread).parents()]
+            run = next((shown for shown in map(_shown_by, ancestors) if shown in runs), "")
+    call.check()
+    return run
+
+
+def _shown_by(pid: int) -> str:
+    with open(f"/proc/{pid}/environ", "rb") as file:
+        for line in os.fsdecode(file.read()).split("\0"):
+            if line.startswith(f"{STATE_VARIABLE}="):
+                return line.partition("=")[2]
+    for number in (1, 2):
+        with suppress(OSError):
+            if state := state_beside(os.readlink(f"/proc/{pid}/fd/{number}")):
+                return state
+    return ""

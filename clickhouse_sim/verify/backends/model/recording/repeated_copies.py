@@ -1,7 +1,7 @@
 """Give a repeated INSERT … SELECT another block id wherever ClickHouse may. Runs on the cluster's event loop.
 
 The id has the number of the SELECT's last chunk. The model reads a few parts with one thread, so it counts the same
-chunks every time, unless `merge_parts` has changed them. The rules are measured on ClickHouse 26.11, and listed in
+chunks every time, unless `_merge_parts` has changed them. The rules are measured on ClickHouse 26.11, and listed in
 docs/concepts/inserts.md.
 """
 

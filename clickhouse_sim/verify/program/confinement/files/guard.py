@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import signal
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from fnmatch import translate
 from pathlib import Path
 from typing import NamedTuple
 
 from clickhouse_sim.verify.program.confinement.files import journal
 from clickhouse_sim.verify.program.confinement.files.changes import Change, Hidden, Kind, change_of, check_view
-from clickhouse_sim.verify.program.confinement.files.housekeeping import CACHE_TAG, is_housekeeping
 from clickhouse_sim.verify.program.confinement.files.originals import Irreversible, Originals
 from clickhouse_sim.verify.program.confinement.files.steps import status_of
 from clickhouse_sim.verify.program.confinement.files.uses import Lookups, Uses, shape_of
@@ -23,6 +24,25 @@ _DATABASE_SUFFIXES = ("", "-journal", "-wal", "-shm")  # the files of SQLite
 _HIDDEN = (
     "verify cannot see which files one of the program's processes changes, and has stopped it. That process may run "
     "as another user, or in a container. Work on a copy of the files, and add --unwatched."
+)
+
+_CACHE_TAG = "CACHEDIR.TAG"
+# The places that a runtime or a package manager keeps for itself, with all that is below them. Such a tool expects
+# several copies of itself at once, and the program never reads these files, so they are not restored. Only known
+# places count: to the system calls, a spool looks like a cache.
+_HOUSEKEEPING = {
+    "Python": ("__pycache__",),
+    "uv": ("uv-????????????????.lock", ".venv/.lock"),
+    "Node": ("node-compile-cache", "v8-compile-cache*", "tsx-[0-9]*", "node_modules/.cache"),
+    "npm": (".npm", "_logs/*-debug*.log", "_cacache", "_npx", "_update-notifier-last-checked"),
+    "Yarn, Bun and Deno": (".cache/yarn", ".yarn/install-state.gz", ".bun", ".cache/deno"),
+    "Java": ("hsperfdata_*", ".java_pid*", ".m2/repository", ".gradle"),
+    "Go": ("go-build", "go-build[0-9]*", "go/telemetry", "pkg/mod/cache"),
+    "Cargo": (".global-cache*", ".package-cache*"),
+    ".NET": (".dotnet", "dotnet-diagnostic-*", "clr-debug-pipe-*"),
+}
+_HOUSEKEEPING_PATTERN = re.compile(
+    "|".join(translate(f"*/{place}/*") for places in _HOUSEKEEPING.values() for place in places)
 )
 
 
@@ -61,7 +81,7 @@ class FileGuard:
         self.originals.close()
 
     def is_protected(self, path: str) -> bool:
-        if f"{path}/".startswith(self._unprotected) or is_housekeeping(path, self._folder):
+        if f"{path}/".startswith(self._unprotected) or _is_housekeeping(path, self._folder):
             return False
         return not path.startswith("/dev/") or path.startswith("/dev/shm/") or Path(path).is_block_device()
 
@@ -178,7 +198,7 @@ class FileGuard:
     def _notice_cache(self, change: Change) -> None:
         """A new folder that a tool marks as its cache stays whole, also if it is renamed or a virtual environment."""
         folder, name = os.path.split(change.path)
-        if name == CACHE_TAG and self.originals.is_new(folder):
+        if name == _CACHE_TAG and self.originals.is_new(folder):
             self._unprotected += (f"{folder}/",)
         is_cache = self.originals.is_new(change.source) and f"{change.source}/" in self._unprotected
         if change.kind is Kind.MOVE and is_cache and not os.path.lexists(change.path):
@@ -223,3 +243,27 @@ class FileGuard:
         if problems:
             advice = "Check that, and verify where nothing else uses the program's files."
             self._problem = "\n".join(filter(None, (self._problem, *problems, advice)))
+
+
+def _is_housekeeping(path: str, working_folder: str) -> bool:
+    """Return True if a tool keeps this file for itself. Both paths are absolute.
+
+    The program's working folder is its own, even if it is in such a place.
+    """
+    file, own = Path(path), Path(working_folder)
+    if file.is_relative_to(own):
+        file = file.relative_to(own)
+        return bool(_HOUSEKEEPING_PATTERN.match(f"/{file}/")) or any(
+            _is_cache(own / folder) for folder in file.parents[:-1]
+        )
+    return bool(_HOUSEKEEPING_PATTERN.match(f"{file}/")) or any(
+        map(_is_cache, set(file.parents).difference(own.parents))
+    )
+
+
+def _is_cache(folder: Path) -> bool:
+    """Return True for a folder that is marked as a cache, as those of uv and Cargo are.
+
+    Virtual environments have that mark too, but can hold a program's files.
+    """
+    return os.path.exists(folder / _CACHE_TAG) and not os.path.exists(folder / "pyvenv.cfg")

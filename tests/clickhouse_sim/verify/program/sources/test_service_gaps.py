@@ -11,7 +11,7 @@ from clickhouse_sim.verify.history.traffic import Obstacle, Traffic
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.search.plan.sweeps import Decision
-from clickhouse_sim.verify.search.services import service_gaps, services_of
+from clickhouse_sim.verify.search.remarks import service_gaps, services_of
 from clickhouse_sim.verify.search.tasks import Result
 
 API = "127.0.0.1:8080"
