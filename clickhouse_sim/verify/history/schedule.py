@@ -120,11 +120,13 @@ def parse_schedule(text: str) -> Schedule:
 
 
 def _parse_entry(entry: str) -> Injection:
+    """Parse one FAULT@PLACE of `--schedule`. Raises BadOptions."""
     found = _ENTRY.fullmatch(entry)
     try:
         fault = fault_with_signal(found["fault"]) if found else None
     except BadArguments as error:
         raise BadOptions(f"--schedule: {error.message}") from None
+    # Lag has no place, and every other fault needs one.
     if not (found and fault) or ("@" in entry) == (fault.effect is Effect.LAG):
         raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N, FAULT@recovery or lag")
     if found["turn"] and not fault.hits_source:

@@ -162,7 +162,7 @@ class Statement:
     last_command: Command | None = None  # on any server
     points: Counter[tuple[Point, str]] = field(default_factory=Counter)  # as in `Attempt`, if it is a change
     write_numbers: dict[str, int] = field(default_factory=dict)  # on the model, one for each table that it changes
-    mutated_parts: int = 0  # how many parts its mutation covers, in a run with `Conditions.mutated_part`
+    mutated_parts: int = 0  # how many parts its mutation covers, in a run with `LagConditions.mutated_part`
     reloads: set[tuple[str, str]] = field(default_factory=set)  # a dictionary, or "" for all, and a server
 
     # --- what it read ---
@@ -266,6 +266,7 @@ class Statement:
 
     @property
     def outcome(self) -> str:
+        """Return the result as a report shows it: the error, or OK with what became of the rows."""
         if self.error or self.changes_session or not self.is_insert:
             return self.error or "OK"
         if not self.has_rows:
@@ -397,7 +398,7 @@ class History:
         self.started = 0.0  # the time.monotonic() of the program's first start
         self.definitions: list[Facts] = []  # of the tables and functions at the start of a run without faults
         self.initial: Definitions = {}  # the tables and views then
-        self.samples: dict[str, LiveRows] = {}  # by each table of `Conditions.sampled`
+        self.samples: dict[str, LiveRows] = {}  # by each table of `OtherClientConditions.sampled`
         self.live_error = ""  # why the last attempt of the live insert failed
         self.skipped_waits: list[Hit] = []  # those that did not wait for the next second
         self.has_left_early = False  # the program gave up on a request while its fault waited for the next second
@@ -406,7 +407,7 @@ class History:
         self.traffic = Traffic()
         self.first_part = 0  # the number of statements before --more-input ran
         self.waited_since = 0.0  # the time.monotonic() from which a daemon only waited for missing rows
-        self.missing_rows = 0  # those of `Conditions.usual_rows` that were not acknowledged in the end
+        self.missing_rows = 0  # the usual rows that were not acknowledged in the end
         self.vocabulary = vocabulary
 
     def add(self, replica: str, sql: str, sender: Sender = Sender.PROGRAM) -> Statement:

@@ -5,29 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
 
 from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.statements import Statement
 
 Rows = Counter[int]
 """Counts hashes of a table's name and a row. Any other write counts as one row, by its shape."""
-
-
-class _Statement(Protocol):
-    """Stands in for `statements.Statement` in annotations, and lists the members that this module reads.
-
-    The class itself cannot be imported: `statements.py` imports `schedule.py`, whose `Conditions` holds `UsualRows`.
-    """
-
-    shape: str
-    error: str
-    attempts: list[Attempt]
-
-    @property
-    def is_read(self) -> bool: ...
-
-    @property
-    def is_insert(self) -> bool: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +25,7 @@ class UsualRows:
     rows: Rows  # of the statements that succeeded
 
     @classmethod
-    def of(cls, first: Sequence[_Statement], second: Sequence[_Statement]) -> UsualRows:
+    def of(cls, first: Sequence[Statement], second: Sequence[Statement]) -> UsualRows:
         ours, theirs = _distinct_values(first), _distinct_values(second)
         columns: dict[str, list[str]] = {}
         for (table, name), values in ours.items():
@@ -54,7 +37,7 @@ class UsualRows:
         )
         return cls(columns, first_rows & second_rows)
 
-    def rows_in(self, statements: Iterable[_Statement]) -> Rows:
+    def rows_in(self, statements: Iterable[Statement]) -> Rows:
         rows: Rows = Counter()
         for statement in statements:
             if not (statement.is_read or statement.is_insert):
@@ -70,7 +53,7 @@ class UsualRows:
         return (hash((attempt.table, row)) for row in zip(*values, strict=True))
 
 
-def _distinct_values(statements: Sequence[_Statement]) -> dict[tuple[str, str], set[str]]:
+def _distinct_values(statements: Sequence[Statement]) -> dict[tuple[str, str], set[str]]:
     distinct: dict[tuple[str, str], set[str]] = {}
     for attempt in (attempt for statement in statements for attempt in statement.attempts):
         for name, values in attempt.values.items():

@@ -1,4 +1,4 @@
-"""The addresses that the program gets, and the order in which the load balancer uses the servers."""
+"""Give the program its addresses, and move the load balancer from one server to the next."""
 
 from __future__ import annotations
 

@@ -133,7 +133,10 @@ class Firing(ABC):
     # --- places --------------------------------------------------------------------------------------------------
 
     def received(self, statement: Statement) -> None:
-        """The statements of another client are no places, and are not counted."""
+        """Count a statement, and arm the fault that is due at it.
+
+        The statements of another client are not counted, because the run without faults lacks them.
+        """
         self.other.received(statement)
         if statement.is_of_other_client:
             return
@@ -144,6 +147,7 @@ class Firing(ABC):
             self._armed.setdefault(statement, due)
 
     async def before(self, statement: Statement) -> None:
+        """Apply what precedes a statement: another client, an outage, and a fault that fires before any effect."""
         if statement.is_of_other_client:
             return
         await self.other.starting(statement)
@@ -157,11 +161,15 @@ class Firing(ABC):
         await self.requests.starting(statement)
 
     async def started(self, statement: Statement) -> None:
-        """A request is held only now, so that the program can find it in system.processes and kill it."""
+        """Hold a request that is to be late.
+
+        That happens only now, so that the program can find it in system.processes and kill it.
+        """
         if (armed := self._armed.get(statement)) and armed.fault.is_held and not armed.fault.is_at_commit:
             await self._hit(armed, statement, None, "")
 
     def inserting(self, statement: Statement, attempt: Attempt) -> None:
+        """Count an insert, and arm the fault that is due at it. If it is a retry, end the delay of its original."""
         if statement.is_of_other_client:
             return
         for delayed, is_retried in self._delayed.items():
@@ -179,6 +187,10 @@ class Firing(ABC):
         table: str,
         zookeeper_path: str,
     ) -> None:
+        """Fire the faults that are armed for these inserts at this point.
+
+        An asynchronous flush has several inserts.
+        """
         await self._continue_outage(attempts[0][1], point, table, server)
         for attempt, statement in attempts:
             armed = self._armed.get(attempt)
@@ -235,13 +247,16 @@ class Firing(ABC):
     # --- firing --------------------------------------------------------------------------------------------------
 
     def _arm_by_count(self, target: Statement | Attempt, is_due: Callable[[Injection], bool]) -> None:
-        """Counting finds the first fault and one at its retry, even if the rows have changed."""
+        """Arm a fault by the number of its statement or insert.
+
+        Counting finds the first fault of a run, and one at its retry, even if the rows have changed. After a fault
+        the program may send anything, so `_follow` finds the later places.
+        """
         for due in filter(is_due, self._pending):
             is_first = not (self.hits or due.place in self._uncountable)
             is_first |= due.fault.changes_result and due.kind is Kind.INSERT  # the cursor knows only its blocks
-            is_retry = (
-                self.hits and self.hits[-1].injection.place == due.place and not self._conditions.firing.is_probe
-            )
+            is_probe = self._conditions.firing.is_probe
+            is_retry = self.hits and self.hits[-1].injection.place == due.place and not is_probe
             if not due.is_recovery and (is_first or is_retry):
                 self._armed.setdefault(target, due)
 
@@ -280,6 +295,10 @@ class Firing(ABC):
             self._shapes[statement.shape] -= 1
 
     async def _statement_point(self, statement: Statement, *, is_before: bool) -> None:
+        """Fire the fault that is armed for a statement, if it is due right before or right after its execution.
+
+        Those that hold a request, or fire within a result, a commit or the DDL queue, have their own moments.
+        """
         armed = self._armed.get(statement)
         if not armed or armed.fault.is_held or armed.fault.is_in_result or armed.fault.effect is Effect.DELAY_DDL:
             return
@@ -436,7 +455,10 @@ class Firing(ABC):
             await asyncio.sleep(_QUIET_SECONDS)
 
     def _skip_outwaited(self, injection: Injection) -> None:
-        """A program that waits for the first and last statement of a shape is assumed to wait for those between."""
+        """Record that the program waited out a delay, and skip that fault until the last statement of its shape.
+
+        A program that waits for the first and last statement of a shape is assumed to wait for those between.
+        """
         same = (injection.fault, injection.shape, injection.table)
         self._history.outwaited += [injection, *self._between.pop(injection, ())]
         if alike := [due for due in self._pending if (due.fault, due.shape, due.table) == same]:
@@ -487,6 +509,11 @@ class Firing(ABC):
         self._stall = None
 
     async def _continue_outage(self, statement: Statement, point: Point, table: str, server: str) -> None:
+        """Fail an attempt if an earlier fault still lasts: a hang before a kill, a stall, or an outage.
+
+        An outage of a fault that hits only inserts is limited to its table. A long one spares a program that has
+        restarted or moved on, because that has shown its limit of attempts.
+        """
         hang, now = self._hang, time.monotonic()
         if hang and hang.start == statement.start and now < hang.ends_at and point is Point.INSERT_RECEIVED:
             self._mark(statement, hang.fault, None, server)
@@ -504,7 +531,11 @@ class Firing(ABC):
                 await self._fire(fault, server, table)
 
     async def _continue_hang(self, hang: _Hang, fails_at: float, server: str, table: str) -> None:
-        """A timer on another thread fires during the wait, and one in the program's loop after the error."""
+        """Keep a statement waiting until `fails_at` or the program's restart, and then fail it.
+
+        This gives both kinds of timers a chance before the kill: one on another thread fires during the wait, and one
+        in the program's loop after the error.
+        """
         while self._hang is hang and self._history.restarts == hang.start and time.monotonic() < fails_at:
             await asyncio.sleep(_POLL_SECONDS)
         await self._fire(replace(hang.fault, effect=Effect.FAIL), server, table)
@@ -539,10 +570,9 @@ class Firing(ABC):
         on_each_server = ("Replicated", "Distributed") if is_sharded else ("Replicated",)
         if not any(table["engine"].startswith(on_each_server) for table in tables[replica]):
             return "no table is replicated"
+        only_created = self._conditions.statements.only_created
         for table in tables[replica]:
-            is_needed = table["name"] not in self._conditions.statements.only_created and not table[
-                "name"
-            ].startswith(".inner")
+            is_needed = table["name"] not in only_created and not table["name"].startswith(".inner")
             if is_needed and any(table not in others for others in tables.values()):
                 return f"it uses {table['database']}.{table['name']}, which not all servers have"
         return ""
@@ -554,10 +584,13 @@ class Firing(ABC):
 
 
 def _has_no_effect(injection: Injection, statement: Statement) -> bool:
+    """Return True if the statement has certainly changed nothing when the fault fires."""
     if statement.is_read:
         return True
+    if injection.fault.leaves_uncertain_part or statement.points:  # a replica may already show a part of it
+        return False
+    if not injection.fault.is_before or injection.fault.is_late:  # a late request is executed afterwards
+        return False
     is_first_part = len(statement.attempts) <= 1 and not injection.skip
     has_committed = any(attempt.times_at(Point.AFTER_COMMIT) for attempt in statement.attempts)
-    if injection.fault.leaves_uncertain_part or statement.points:
-        return False
-    return injection.fault.is_before and is_first_part and not (injection.fault.is_late or has_committed)
+    return is_first_part and not has_committed

@@ -1,4 +1,4 @@
-"""When a replica that verify keeps behind may catch up. Each backend holds and releases its own queues.
+"""Decide when a replica that verify keeps behind may catch up. Each backend holds and releases its own queues.
 
 A replica catches up only as far as the program waits, and sleeping is not waiting. A poll of a system table waits at
 its first repetition. Any other read, refused statement or deduplicated insert waits once it has been repeated for the

@@ -1,4 +1,4 @@
-"""The requests that are executed after the program has given up on them. Runs on the backend's event loop."""
+"""Hold requests, and execute them after the program has given up on them. Runs on the backend's event loop."""
 
 from __future__ import annotations
 

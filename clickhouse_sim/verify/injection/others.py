@@ -130,7 +130,10 @@ class _LiveWriter(_AtPlace):
         return sum(statement.shape == shape for statement in self._history.statements) < occurrence
 
     async def starting(self, statement: Statement) -> None:
-        """A backend that cannot hold the insert finishes it first. That is the same unless the statement reads."""
+        """Begin an insert that is to be in flight during this statement, or commit one that the program awaits.
+
+        A backend that cannot hold the insert finishes it first. That is the same unless the statement reads.
+        """
         if statement is self._place and self._conditions.others.in_flight:
             self._fire()
             self.holds_insert = True
@@ -147,7 +150,10 @@ class _LiveWriter(_AtPlace):
             raise QueryWasCancelled("Query was cancelled")
 
     async def kill(self, statement: Statement, query_id: str) -> bool:
-        """Without SYNC, the insert survives, as one does that is past its last check for cancellation."""
+        """Apply the program's KILL QUERY to the live insert. Return False if it is for another query.
+
+        Without SYNC, the insert survives, as one does that is past its last check for cancellation.
+        """
         inserts = (sent for sent in self._history.statements if sent.sender is Sender.WRITER and sent.ended is None)
         if all(insert.query_id != query_id for insert in inserts):
             return False
@@ -206,7 +212,10 @@ class _SecondCopy(_AtPlace):
         return Sender.FIRST_COPY
 
     async def _await_end_or_wait(self) -> None:
-        """The copy waits if it polls, or if neither it nor a server has worked for a while."""
+        """Return when the second copy has ended, or seems to wait for the first.
+
+        It waits if it polls, or if neither it nor a server has worked for a while.
+        """
         copy, statements = self._listener.second_copy, self._history.statements
         earlier = len(statements)
         started = active_at = time.monotonic()

@@ -165,7 +165,10 @@ def suspect_inserts(seen: Observation) -> dict[Attempt, Cause]:
 
 
 def _is_stated(table: str, seen: Observation) -> bool:
-    """Any description of the result also covers the tables that rows only pass through."""
+    """Return True if `--expect` or `--assert` vouches for this table.
+
+    A table that ends empty is one that rows only pass through, so any description of the result covers it.
+    """
     contents = seen.tables.contents.get(table)
     if contents and contents.rows:
         return table in seen.stated.tables
@@ -254,7 +257,10 @@ def _tables_with_intended_copies(seen: Observation, suspects: Collection[Attempt
 
 
 def _tables_reached(seen: Observation, attempts: Iterable[Attempt]) -> set[str]:
-    """The rows of a staging table may have gone anywhere."""
+    """Return the tables in which the rows of these inserts can end.
+
+    The rows of a staging table may have gone anywhere.
+    """
     written = seen.tables_written(attempts)
     return {*written, *seen.tables.contents} if written & seen.staging_tables() else written
 
@@ -268,12 +274,18 @@ def _escapes_comparison(dropped: Attempt, cause: Cause, undeduplicated: Observat
 
 
 def _summands(contents: Contents) -> Contents:
-    """In totals, a block that was rightly deduplicated would look like a missing one."""
+    """Return the rows before a merge adds them up.
+
+    In totals, a block that was rightly deduplicated would look like a missing one.
+    """
     return contents.unmerged if contents.unmerged and contents.roles.sums else contents
 
 
 def judge_lingering(clean: Observation, longer: Observation, keys: Keys) -> Judgement:
-    """In `longer`, the daemon kept running after it counted as finished. That must change nothing."""
+    """Judge the run `longer`, in which the daemon kept running after it counted as finished.
+
+    That must change no table.
+    """
     if stuck := unfinished(longer):
         return stuck
     if not (found := list(differences(clean.tables, longer.tables, keys))):

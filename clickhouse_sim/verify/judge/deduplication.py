@@ -27,7 +27,10 @@ _NAMED_TABLES = 2
 
 
 def token_step(seen: Observation, *tables: str) -> str:
-    """A token from the input would make ClickHouse drop the rows that the program deletes and inserts again."""
+    """Return the sentence that says how to choose a token for inserts into these tables.
+
+    A token from the input would make ClickHouse drop the rows that the program deletes and inserts again.
+    """
     inserts = [attempt for attempt in seen.attempts if attempt.table in tables]
     reached = {*tables, *seen.tables_written(inserts)}
     earlier = seen.history.statements[: max((attempt.statement for attempt in inserts), default=0)]
@@ -106,7 +109,10 @@ def _table_steps(seen: Observation, attempt: Attempt, *, is_allowed: bool) -> It
 
 
 def is_replicated(seen: Observation, attempt: Attempt, table: str) -> bool:
-    """`table` is one that the insert reaches. The program may have dropped it since."""
+    """Return True if a table that the insert reaches is replicated.
+
+    If the program has dropped it since, the ZooKeeper paths of the insert decide.
+    """
     contents = seen.tables.contents.get(table)
     return "" not in contents.copies if contents else bool(attempt.paths)
 

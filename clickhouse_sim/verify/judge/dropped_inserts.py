@@ -83,7 +83,7 @@ def _explanation(dropped: Attempt, why: str) -> str:
 
 
 def is_sent_by_each_replica(seen: Observation, attempt: Attempt) -> bool:
-    """With ON CLUSTER, each replica inserts the same rows."""
+    """Return True if several replicas made this insert, as with ON CLUSTER. They insert the same rows."""
     return len({copy.replica for copy in seen.history.statement_of(attempt).attempts}) > 1
 
 

@@ -144,7 +144,10 @@ class EarlierReleases:
         return bool(self.hashed_defaults) and not attempt.token
 
     def _repeated_rows(self, seen: Observation) -> Iterator[Reliance]:
-        """After a DELETE, an insert may repeat rows that the table had before the run."""
+        """Yield the inserts without a token that stored rows which their table had before.
+
+        After a DELETE, an insert may repeat rows that the table had before the run.
+        """
         stored: dict[str, set[tuple[str, ...]]] = defaultdict(set)  # by table
         mutations = [sent for sent in seen.history.statements if _has_command(sent, Mutate)]
         for statement, attempt in _inserts(seen):
@@ -156,7 +159,10 @@ class EarlierReleases:
             stored[attempt.table].update(attempt.rows)
 
     def _details(self, seen: Observation, statement: Statement, attempt: Attempt) -> Hashable:
-        """A shape can have several tables and settings, and a retry can follow a partial insert or a restart."""
+        """Return what distinguishes two reliances of one shape, so that each gets a run with the oldest defaults.
+
+        A shape can have several tables and settings, and a retry can follow a partial insert or a restart.
+        """
         table = seen.tables.shown(attempt.table)
         settings = statement.facts.settings.items()
         return (
@@ -192,7 +198,10 @@ def unusable(problem: BadOptions) -> Cause:
 
 
 def _gap(sign: str) -> Cause:
-    """`sign` is a sentence about the run with the oldest defaults."""
+    """Return the gap for a run that needs recent defaults.
+
+    `sign` is a sentence about the run with the oldest defaults.
+    """
     why = f"A run that is right with the defaults of ClickHouse {NEWEST} is not with those of {OLDEST}. {sign}"
     return Cause(RELEASE_GAP, why, _REMEDY)
 

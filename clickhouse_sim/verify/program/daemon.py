@@ -64,7 +64,7 @@ def stop_condition(
 ) -> StopCondition | None:
     """Return the condition for one run, or None unless the program is a daemon. It raises BadOptions.
 
-    `statements` is the run's live list. See `Conditions` for `backoff` and `lingers`.
+    `statements` is the run's live list. See `ProcessConditions` for `backoff` and `lingers`.
     """
     if not options.is_daemon:
         return None

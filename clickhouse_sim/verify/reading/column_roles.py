@@ -14,7 +14,10 @@ _NUMERIC = re.compile(r"(LowCardinality\(|Nullable\()*(U?Int|B?Float|Decimal)")
 
 
 def column_roles(mode: str, arguments: Sequence[str], keys: str, types: Mapping[str, str]) -> Roles:
-    """`arguments` are the columns that the engine names. `keys` is the text of the sorting and partition keys."""
+    """Return what a merge does with each column of a table.
+
+    `arguments` are the columns that the engine names. `keys` is the text of the sorting and partition keys.
+    """
     key = tuple(column for column in types if mentions(keys, column))
     if mode not in (MergingMode.SUMMING, MergingMode.AGGREGATING):
         return Roles(sign=arguments[0] if mode.endswith(MergingMode.COLLAPSING) else "", key=key)

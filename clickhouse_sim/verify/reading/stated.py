@@ -240,7 +240,7 @@ def _is_literal(node: Node) -> bool:
 
 
 def _as_text(operand: Node) -> Node:
-    """The server formats the value, so that it reads the same on both backends."""
+    """Wrap an operand in toString. The server formats the value, so that it reads the same on both backends."""
     return {"type": "Function", "name": "toString", "arguments": {"type": "ExpressionList", "children": [operand]}}
 
 

@@ -1,4 +1,4 @@
-"""The runs without faults, which give the expected rows and the places of the faults."""
+"""Judge the runs without faults, and derive from them the expected rows, the places and the conditions."""
 
 from __future__ import annotations
 

@@ -55,7 +55,10 @@ class Experiment:
     _right_runs: list[Observation] = field(default_factory=list, init=False)  # of the current schedule
 
     def outcome(self, schedule: Schedule, *, is_probe: bool = False) -> Outcome:
-        """A probe gets only the variants that let the program finish its reaction."""
+        """Run a schedule with its variants, and return the run that decides, with its judgement.
+
+        A probe gets only the variants that let the program finish its reaction.
+        """
         self._right_runs = []
         seen, judgement = self._outcome(schedule, is_probe=is_probe)
         has_finding = self.limit and self.limit.has_finding  # then no release can pass

@@ -98,7 +98,10 @@ def notes_of_baseline(options: Options, clean: Observation) -> Iterator[str]:
 
 
 def notes_of_tasks(results: Collection[Result], seconds_for_plan: float) -> Iterator[str]:
-    """`seconds_for_plan` is 0 unless the plan did not fit into the budget."""
+    """Yield the notes of the runs with faults.
+
+    `seconds_for_plan` is 0 unless the plan did not fit into the budget.
+    """
     yield from dict.fromkeys(note for result in results for note in result.notes)
     if scratch := list(dict.fromkeys(table for result in results for table in result.scratch)):
         yield f"Scratch tables were left behind and not compared: {listed(scratch)}."
@@ -123,7 +126,10 @@ def check_sources(options: Options, clean: Observation) -> None:
 def services_of(
     plan: Plan, clean_runs: Collection[Observation], results: Collection[Result], why_unwatched: str
 ) -> Iterator[Service]:
-    """A service counts as faulted only if a fault has fired at it. Its `reason` then concerns error responses."""
+    """Yield each service that the program used, and why it was not faulted, if it was not.
+
+    A service counts as faulted only if a fault has fired at it. Its `reason` then concerns error responses.
+    """
     obstacles: dict[str, str] = {}
     unanswered: dict[str, str] = {}
     for traffic in (run.history.traffic for run in clean_runs):

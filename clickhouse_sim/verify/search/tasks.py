@@ -203,7 +203,11 @@ class Worker:
         return [cell for cell in applied if cell in kept]
 
     def _record(self, seen: Observation, judgement: Judgement) -> None:
-        """A gap may come from any signal of the run, so each must then get runs of its own."""
+        """Record the program's reactions in a run, and whether its faults may have affected each other.
+
+        A run with a gap records no reactions: the gap may come from any of its signals, so each must get runs of its
+        own.
+        """
         history, result = seen.history, self._result
         if judgement.gap in ("", "gave-up"):
             result.reactions = reactions(seen) | result.reactions
@@ -239,6 +243,7 @@ class Worker:
         return bool(cell.position) if cell.fault.needs_retry else cell.fault.name in self._options.faults
 
     def _note(self, seen: Observation, judgement: Judgement) -> None:
+        """Add what a run has shown besides its verdict to the task's result: services, notes, gaps and timings."""
         result, traffic = self._result, seen.history.traffic
         result.services |= traffic.services
         result.faulted_services.update(hit.service for hit in traffic.hits)

@@ -1,4 +1,4 @@
-"""When a verification ends before its plan does."""
+"""Decide when a verification ends before its plan does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a statement reads, writes and creates, according to ClickHouse's own parser. Both backends use this."""
+"""Find what a statement reads, writes and creates, with ClickHouse's own parser. Both backends use this."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ class Description:
 
 
 def describe(text: str, context: Context) -> Description:
-    """`text` may continue with data. Raises Refusal."""
+    """Parse and classify the first statement of `text`, which may continue with data. Raises Refusal."""
     try:
         sql, end, data_format = next_statement(text)
         if data_format and _ANOTHER_STATEMENT.match(text[end:].lstrip()):

@@ -1,4 +1,4 @@
-"""The backend itself: a throwaway cluster that is reset for each run."""
+"""Run the program against a throwaway cluster, which is reset for each run."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ class ModelBackend:
         return self._trial.history
 
     def start(self) -> None:
-        """The program finds the rows of the schema and the setup on every replica."""
+        """Let every replica catch up with the schema and the setup, and then begin to record and to fire faults."""
         cluster, trial = self._cluster, self._trial
         if self._options.schema or self._options.setup:
             with as_usage_error("The replicas do not finish --schema and --setup"):

@@ -63,7 +63,10 @@ def other_writers(views: Views, used: Set[str]) -> Iterator[Cause]:
 
 
 def _filled_by(view: CreateRefreshableView, views: Views) -> list[Name]:
-    """Without APPEND, a refresh exchanges its target, which triggers no materialized view."""
+    """Return the tables that a refresh of this view writes.
+
+    Without APPEND, a refresh exchanges its target, which triggers no materialized view.
+    """
     own = (view.database, view.table)
     return _reached(own, views) if view.refresh.append else [own, (view.target_database, view.target_table)]
 

@@ -1,4 +1,4 @@
-"""The tables whose rows a command reads, and those that it changes through a queue."""
+"""Find the tables whose rows a command reads, and those that it changes through a queue."""
 
 from __future__ import annotations
 

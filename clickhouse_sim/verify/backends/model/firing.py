@@ -52,7 +52,10 @@ class Faults(Firing):
             self._replicas.connections.spreads = self._conditions.balancer.fails_over
 
     def _preference(self, server: str) -> tuple[int, ...]:
-        """A new connection leaves the last statement's server for the one that lacks the most writes."""
+        """Rank a server for a new connection.
+
+        A new connection leaves the last statement's server for the one that lacks the most writes.
+        """
         statements, before = self._history.statements, self._conditions.balancer.isolated
         if before is None and statements:
             return server != statements[-1].replica, self._lag.missing_on(server)
@@ -109,7 +112,10 @@ class Faults(Firing):
         server: str = "",
         is_error: bool = True,
     ) -> None:
-        """No other replica may fetch the part while a fault that leaves it without a copy waits for the clock."""
+        """Fire a fault, and keep its server from sending parts meanwhile if it is to stay down.
+
+        No other replica may fetch the part while a fault that leaves it without a copy waits for the clock.
+        """
         with ExitStack() as stack:
             if injection.fault.stays_down:
                 sends_allowed = self._replicas.host(server).injector.sends_allowed

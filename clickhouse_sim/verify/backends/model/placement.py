@@ -43,7 +43,11 @@ class Placement:
     def shards(
         self, attempt: Attempt, sharding: Sharding, faults: int, *, is_armed: bool, is_split: bool
     ) -> np.ndarray:
-        """`faults` have fired so far. With `is_split`, the fault that is armed for the insert needs two shards."""
+        """Return the shard of each row of an insert.
+
+        A retry whose key has changed goes to the following shard, because on ClickHouse it could reach any. `faults`
+        have fired so far. With `is_split`, the fault that is armed for the insert needs two shards.
+        """
         choices, count, shards = np.array(sharding.choices), sharding.rows.num_rows, sharding.shards
         earlier = self._placed.setdefault(sharding.table, [])
         # A token protects a retry only on the shards that got rows of the first attempt.
@@ -62,7 +66,10 @@ class Placement:
         return shards
 
     def _by_key(self, sharding: Sharding, keys: list[int], *, is_together: bool) -> np.ndarray:
-        """Values that are new in each run, such as hashes of a UUID, could be on any shard. Each stays on one."""
+        """Return the shards that the key gives, but with `is_together`, put rows that all have new values on one.
+
+        Values that are new in each run, such as hashes of a UUID, could be on any shard. Each stays on one.
+        """
         table, shards = sharding.table, sharding.shards.tolist()
         if is_together and self._usual.isdisjoint(keys) and self.keys.isdisjoint(keys):
             self._moved.update({(table, key): shards[0] for key in keys})
@@ -71,18 +78,23 @@ class Placement:
 
 
 def _has_other_keys(first: _Placed, attempt: Attempt, sharding: Sharding) -> bool:
-    """Return True for a retry in which the program has changed a column of the key, such as a load time."""
+    """Return True for a retry in which the program has changed a column of the key, such as a load time.
+
+    The next batch must not be taken for one, since its rows would then be moved off their shards.
+    """
     before, rows = first.sharding.rows, sharding.rows
     if first.attempt is attempt or (before.schema, before.num_rows) != (rows.schema, rows.num_rows):
         return False
     if sharding.keys is None or first.sharding.keys is None or np.array_equal(sharding.keys, first.sharding.keys):
         return False
-    if attempt.token and attempt.token == first.attempt.token:
+    if attempt.token and attempt.token == first.attempt.token:  # the program itself says that the batch is the same
         return attempt.statement != first.attempt.statement and attempt.rows != first.attempt.rows
-    equal = [name for name in attempt.values if attempt.values[name] == first.attempt.values.get(name)]
-    identifies = any(len(attempt.distinct[name]) == attempt.block.num_rows for name in equal)
-    is_next = bool(first.attempt.error) and attempt.number == first.attempt.number + 1
-    return is_next and identifies and 2 * len(equal) >= len(attempt.values)
+    # Without that, take it for a retry if it follows a failed insert, keeps a unique column such as an id, and
+    # changes at most half of its columns.
+    follows_failure = bool(first.attempt.error) and attempt.number == first.attempt.number + 1
+    kept = [name for name in attempt.values if attempt.values[name] == first.attempt.values.get(name)]
+    keeps_unique_column = any(len(attempt.distinct[name]) == attempt.block.num_rows for name in kept)
+    return follows_failure and keeps_unique_column and len(kept) >= len(attempt.values) / 2
 
 
 def routes(views: Views, attempt: Attempt, name: Name) -> list[Route]:

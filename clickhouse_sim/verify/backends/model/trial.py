@@ -270,7 +270,10 @@ class Trial:
                 self.lag.check_columns(statement, (server, identity(table)), table.full_name)
 
     async def awaiting(self, statement: Statement, awaited: Copy) -> None:
-        """`awaited` has the path of a replica in place of that of its table."""
+        """Tell the lag that a statement waits for a replica, and start that replica if it is down.
+
+        `awaited` has the path of a replica in place of that of its table.
+        """
         self._watch(statement)
         copy = self._running_copy(awaited[1])
         if copy is None or self.lag.downtime.blocks(*copy):
@@ -304,7 +307,10 @@ class Trial:
             await self.lag.sends.flush()
 
     def refused(self, statement: Statement, error: OnlyDeclared) -> None:
-        """The run has no verdict, even if the program ignores the error: on ClickHouse, it would have gone on."""
+        """Record that the model has refused a statement.
+
+        The run has no verdict, even if the program ignores the error: on ClickHouse, it would have gone on.
+        """
         why = f"The model refused {statement.label}: {error.message}."
         remedy = (
             "Verify the program without that statement, or on a real server with --against http://localhost:8123."
@@ -355,7 +361,10 @@ class Trial:
         return attempt
 
     async def _trim_windows(self, replica: str) -> None:
-        """The cleanup thread can run at any time, so no retry may rely on an id beyond the window's size."""
+        """Evict the block ids that are beyond the size of a table's window.
+
+        The cleanup thread can run at any time, so no retry may rely on an id beyond the window's size.
+        """
         host = self.replicas.running.get(replica)
         if not host:
             return

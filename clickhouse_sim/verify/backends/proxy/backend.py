@@ -1,4 +1,4 @@
-"""The backend itself: it reserves the servers, and leaves only the schema on them before each run."""
+"""Run the program against real servers: reserve them, and leave only the schema on them before each run."""
 
 from __future__ import annotations
 
@@ -253,6 +253,7 @@ def _creates_unused(database: str, statement: Description, ledgers: Sequence[Led
 
 
 def _recipients(statement: Description, ledgers: Sequence[Ledger]) -> Sequence[Ledger]:
+    """Return the servers that must get a statement of the schema: all, unless it spreads by itself."""
     if statement.kind is Kind.SESSION:
         return []  # each later statement carries its effect
     is_replicated = any(table.path for table in filter(None, map(ledgers[0].tables.get, statement.targets)))
@@ -264,7 +265,10 @@ def _recipients(statement: Description, ledgers: Sequence[Ledger]) -> Sequence[L
 
 
 def _with_path(statement: Description, table_id: str, replica: str) -> str:
-    """Without ON CLUSTER, the servers cannot agree on {uuid}, which the default ZooKeeper path contains."""
+    """Return the statement with a ZooKeeper path that is the same on all servers.
+
+    Without ON CLUSTER, the servers cannot agree on {uuid}, which the default ZooKeeper path contains.
+    """
     sql = statement.sql
     for engine in engines_in(statement.tree):
         if statement.cluster or not engine["name"].startswith("Replicated"):

@@ -16,7 +16,7 @@ _USE_PROXY = "Let every connection of the program use CLICKHOUSE_URL or CLICKHOU
 
 
 def row_counts(trial: Trial) -> Counter[TableName]:
-    """A replicated table counts once."""
+    """Count the rows of each table on all servers. A replicated table counts once."""
     counts: Counter[TableName] = Counter()
     for table in trial.lag.copies():
         if table.is_stored and not (table.path and table.name in counts):
@@ -25,7 +25,10 @@ def row_counts(trial: Trial) -> Counter[TableName]:
 
 
 def blind_spots(trial: Trial, initial: Mapping[TableName, int]) -> Iterator[Cause]:
-    """`initial` are the row counts from before the program."""
+    """Yield a gap for each write that the proxy cannot follow.
+
+    `initial` are the row counts from before the program.
+    """
     if trial.external_writes:
         why = f"The program writes to {listed(sorted(trial.external_writes))}, whose rows verify cannot compare."
         yield Cause(_GAP, why, "Check that a repeated write does no harm there.")

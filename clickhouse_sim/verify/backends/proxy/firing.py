@@ -1,4 +1,4 @@
-"""The faults that a proxy can apply: what the program receives, and whether and when the server gets a request."""
+"""Apply faults in a proxy: change what the program receives, and whether and when the server gets a request."""
 
 from __future__ import annotations
 
@@ -27,9 +27,10 @@ class ProxyFaults(Firing):
     _balancer: Replicas
 
     async def meet_late_requests(self, statement: Statement, request: Request) -> None:
-        """A late request stands for one that is running, but the server does not have it yet.
+        """Let a new statement meet the late requests as if its server were running them.
 
-        Its query id and session are therefore refused here. It is executed before a statement that would find it.
+        The server does not have them yet, so the proxy refuses their query ids and sessions itself. It executes one
+        before a statement that would find it.
         """
         facts = statement.facts
         if facts.lists_queries or (facts.kills and not facts.kills_without_waiting):

@@ -299,7 +299,10 @@ class Insert:
 
 
 def switch_off_deduplication(table: Table) -> None:
-    """In old ClickHouse, the table must be new: it is created again, since its settings cannot be altered."""
+    """Set a table's deduplication window to 0.
+
+    In old ClickHouse, the table must be new: it is created again, since its settings cannot be altered.
+    """
     server, name, window = table.server, quoted(table.name), _window_setting(table)
     if table.has_parts and not server.is_legacy:
         server.query(f"ALTER TABLE {name} MODIFY SETTING {window} = 0")

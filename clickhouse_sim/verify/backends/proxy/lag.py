@@ -84,7 +84,10 @@ class Lag:
                 self._changing(statement, described, table)
 
     def _syncing(self, statement: Statement, sync: Description, table: Table) -> None:
-        """A queue runs whole or not at all. If SYNC REPLICA needs only some of its writes, later reads are gaps."""
+        """Release what a SYSTEM SYNC REPLICA waits for.
+
+        A queue runs whole or not at all. If SYNC REPLICA needs only some of its writes, later reads are gaps.
+        """
         mode, missing = sync.tree.get("sync_replica_mode"), self._missing.get(_copy(table), [])
         if mode == "PULL":
             return
@@ -152,7 +155,10 @@ class Lag:
         self._release_for(statement, [table for table in tables if _copy(table) in self._stopped])
 
     def _release_for(self, statement: Statement, tables: Sequence[Table]) -> None:
-        """The writes stay recorded as missing, so that a later read of these copies becomes a gap."""
+        """Let these copies execute their queues, because a statement needs some of their entries.
+
+        The writes stay recorded as missing, so that a later read of these copies becomes a gap.
+        """
         statement.released.update(*(self._missing.get(_copy(table), ()) for table in tables))
         self.release(tables)
 
@@ -165,7 +171,10 @@ class Lag:
         self._stopped &= existing
 
     def replicas_of(self, tables: Iterable[Table]) -> list[Table]:
-        """Each table comes before its other replicas, and the load balancer's next choice comes last."""
+        """Return these tables with their other replicas.
+
+        Each table comes before its other replicas, and the load balancer's next choice comes last.
+        """
         found = []
         for table in tables:
             others = [other for other in self.copies() if table.path and other.path == table.path] or [table]

@@ -68,7 +68,10 @@ class Snapshots:
 
 
 def _snapshot(tables: Sequence[Table]) -> Snapshot:
-    """A new part of a merging engine can have level 1 (MergeTreeDataWriter.cpp), so the level says nothing."""
+    """List the parts that have a single block number, and count the server's deduplicated blocks.
+
+    A new part of a merging engine can have level 1 (MergeTreeDataWriter.cpp), so the level says nothing.
+    """
     where = " OR ".join(f"({table.condition})" for table in tables)
     rows = tables[0].server.rows(
         "SELECT database, table, partition_id, min_block_number, rows FROM system.parts "

@@ -117,7 +117,7 @@ class Trial:
                 )
 
     def close(self) -> None:
-        """No statement is admitted after this."""
+        """Admit no further statement, release the queues, and end the run's event loop and sessions."""
         self.is_closed = True
         with suppress(ClickHouseError), self._lock:
             self.lag.release()
@@ -130,7 +130,10 @@ class Trial:
             self._close_sessions()
 
     def _close_sessions(self) -> None:
-        """The next run may use the same session ids, and must not find their settings and temporary tables."""
+        """Close the sessions that the program has changed.
+
+        The next run may use the same session ids, and must not find their settings and temporary tables.
+        """
         changed = [session.close for session in self._sessions.values() if session.is_changed and session.close]
         for close in changed:
             close()

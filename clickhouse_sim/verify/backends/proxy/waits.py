@@ -1,4 +1,4 @@
-"""Which replicas a write waits for, according to its settings and the release (StorageReplicatedMergeTree.cpp)."""
+"""Find the replicas that a write waits for, by its settings and the release (StorageReplicatedMergeTree.cpp)."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ class Waits(NamedTuple):
 
 
 def waits_of(write: Description, replicas: Sequence[Table]) -> Waits:
-    """`replicas` begin with the one that receives the write. A quorum takes them in this order."""
+    """Return the replicas that a write waits for, and those that may lag.
+
+    `replicas` begin with the one that receives the write. A quorum takes them in this order.
+    """
     count = awaited_count(write, len(replicas))
     if write.kind is Kind.INSERT:  # the part is committed without the queue of its own replica
         return Waits(replicas[1:count], replicas[max(1, count) :])
@@ -99,6 +102,9 @@ def awaited_count(statement: Description, replicas: int) -> int:
 
 
 def _number(text: str) -> int:
-    """Old ClickHouse reads the leading digits of a setting, so `False` is 0. A current one refuses other text."""
+    """Read a setting as a number, as old ClickHouse does: by its leading digits, so `False` is 0.
+
+    A current release refuses other text.
+    """
     digits = re.match(r"\+?\d{1,20}", text)
     return int(digits[0]) if digits else 0

@@ -71,7 +71,7 @@ def interrupted_command(seen: Observation) -> Cause | None:
 
 
 def _is_moving(hit: Hit) -> bool:
-    """A fault between two commands of an ALTER names no table."""
+    """Return True if the fault fired within one command of an ALTER. One between two commands names no table."""
     return bool(hit.table)
 
 

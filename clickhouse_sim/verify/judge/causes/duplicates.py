@@ -224,7 +224,10 @@ def _with_all_steps(cause: Cause, seen: Observation, clean: Observation, retry: 
 
 
 def _longer_memory(seen: Observation, retry: Attempt, tables: set[str], *, is_late: bool) -> str:
-    """A retry that `is_late` comes after any window, so only an engine that replaces copies can pass."""
+    """Return the remedy for a retry that came after its block id was evicted.
+
+    A retry that `is_late` comes after any window, so only an engine that replaces copies can pass.
+    """
     table = seen.tables.shown(retry.table)
     contents = seen.tables.contents.get(table)
     if is_late and tables == {table} and contents and not contents.unmerged:

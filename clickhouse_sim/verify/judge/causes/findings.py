@@ -104,7 +104,10 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
 
 
 def _lacks_write(found: Sequence[Difference], judgement: Judgement) -> bool:
-    """A lost update shows as a changed row. So does one that followed a stale read, but only under lag."""
+    """Return True if the differences look like a write that never took effect.
+
+    A lost update shows as a changed row. So does one that followed a stale read, but only under lag.
+    """
     return any(difference.lost or (difference.changed and not judgement.is_due_to_lag) for difference in found)
 
 

@@ -91,6 +91,11 @@ def _second_copy(seen: Observation, judgement: Judgement) -> Cause:
 
 
 def _live_insert(seen: Observation, clean: Observation, cell: Injection, judgement: Judgement) -> Cause:
+    """Explain wrong rows in a run with a live insert.
+
+    The cause says when the row came and what became of it. The remedy depends on the variant that found it, or else
+    on the pattern of the program's statements.
+    """
     statements = seen.history.statements
     place = next(hit.statement for hit in seen.hits if hit.injection == cell)
     insert = next(sent for sent in reversed(statements) if sent.sender is Sender.WRITER)
@@ -168,7 +173,11 @@ def _end_older_inserts(seen: Observation) -> str:
 
 
 def _on_other_replica(seen: Observation, why: str, own: Sequence[Statement], insert: Statement) -> Cause | None:
-    """The same insert was right on the program's replica. A wait helps only after later rows have another way."""
+    """Explain a live insert that is wrong only on another replica: by a stale read, or by DDL on one server.
+
+    The same insert was right on the program's replica. A read counts only after the next change of a definition,
+    because a wait helps only once later rows take another way.
+    """
     moment = seen.hits[0].statement.number if seen.conditions.others.in_flight else insert.number
     switch = next((sent.number for sent in own if sent.number >= moment and sent.changes_definitions), math.inf)
     for read in (sent for sent in own if sent.number > switch):

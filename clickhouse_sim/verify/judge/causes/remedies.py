@@ -142,7 +142,10 @@ def replace_copies(seen: Observation, table: str) -> str:
 
 
 def start_over(seen: Observation) -> str:
-    """With a new name in each attempt, it does not matter whether the failed swap is executed, now or later."""
+    """Return the remedy for a swap of tables whose outcome is unknown.
+
+    With a new name in each attempt, it does not matter whether the failed swap is executed, now or later.
+    """
     statements, clauses = seen.history.statements, ""
     if len(seen.topology.servers) > 1 and not any(statement.is_logged_ddl for statement in statements):
         if seen.has_replicated_table:

@@ -112,7 +112,10 @@ def _cancellation(
 
 
 def _only_resend(seen: Observation, clean: Observation, original: Attempt) -> str:
-    """A new token after each cancellation is no remedy: the failed insert may be late, or missing in a view."""
+    """Return the remedy for a program that cancels rows after an error.
+
+    A new token after each cancellation is no remedy: the failed insert may be late, or missing in a view.
+    """
     return sentences(
         "Do not cancel rows after an error or a restart. Only resend the same batch, which is then stored once in "
         "each table.",

@@ -53,7 +53,10 @@ def _retries(seen: Observation, clean: Observation, tables: set[str]) -> Iterato
 
 
 def _has_changed(column: str, original: Attempt, retry: Attempt) -> bool:
-    """A batch in another order, or with more or fewer rows, still has the same key in each row."""
+    """Return True if the retry has replaced values of this column.
+
+    A batch in another order, or with more or fewer rows, still has the same key in each row.
+    """
     before, after = (set(attempt.values.get(column, ())) for attempt in (original, retry))
     return bool(before - after and after - before)
 

@@ -186,7 +186,10 @@ def _skipped_rows(
 
 
 def _not_redelivered(seen: Observation, hit: SourceHit | None, why: str, replay: str) -> Cause:
-    """The rows are gone from the source or pending in it. Only the user can read the requests to tell which."""
+    """Explain rows that the source did not deliver again.
+
+    The rows are gone from the source or pending in it. Only the user can read the requests to tell which.
+    """
     if hit is None or hit.injection.fault.effect_on_request not in _AFTER_EXECUTION:
         remedy = (
             "Check whether rows are removed or acknowledged before their insert, as with autocommit, auto_ack, "

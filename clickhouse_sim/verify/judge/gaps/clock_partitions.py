@@ -32,6 +32,7 @@ _REMEDY = (
 
 
 def clock_partitions(clean: Observation, clock: Clock) -> Iterator[Cause]:
+    """Yield a gap for each table of a run without faults whose partition may depend on the server's clock."""
     writes = [(write, write.scope) for write in clean.history.statements if write.scope and not write.error]
     texts = {text for write, scope in writes for text in (write.sql, *scope.definitions)}
     texts.update(*(words for _, scope in writes for words in scope.words_in_values.values()))
@@ -67,6 +68,7 @@ class _Flow:
         self.partitions: dict[str, str] = {}  # the origin, by table
 
     def follow(self, write: Statement, scope: Scope) -> None:
+        """Pass the origins of values from the tables that a statement reads to those that it writes."""
         tree, context = parse(substitute(write.sql, scope.parameters)), Context(scope.database)
         definitions = self._read(scope.definitions)
         definitions.tables = self._temporary | definitions.tables
@@ -110,7 +112,10 @@ class _Flow:
         self._write(table, columns, [name for name in names if self._avoids_default(write, table, name)], lineage)
 
     def _write(self, table: Definition, given: Sequence[Column], complete: Collection[str], lineage: Lineage) -> None:
-        """The defaults of the `complete` columns are not used."""
+        """Follow the given columns into a table, its partition key, and the tables and views behind it.
+
+        The defaults of the `complete` columns are not used.
+        """
         origins = {name: first(c.origin for c in given if c.name in (name, UNKNOWN)) for name in table.defaults}
         has_changed = True
         while has_changed:  # defaults refer to each other in any order
@@ -135,7 +140,10 @@ class _Flow:
         self._stored[table] |= {column: origin for column, origin in origins.items() if origin}
 
     def _avoids_default(self, write: Statement, table: Definition, column: str) -> bool:
-        """Old values prove that the default was not used, unless it derives another value from the time."""
+        """Return True if the insert has supplied this column, whose default is the current time.
+
+        Old values prove that the default was not used, unless it derives another value from the time.
+        """
         if not TIME_OR_DATE.fullmatch(table.defaults.get(column, {}).get("name", "")):
             return False
         times: set[str] = set()

@@ -147,7 +147,10 @@ class ClockValues:
         return not statement.is_insert and self.clock.is_coarse([statement.sql])
 
     def _has_new_time(self, first: Attempt, retry: Attempt, column: str) -> bool:
-        """A view or a default may compute the column from any other."""
+        """Return True if the retry has a current time that the first attempt lacked.
+
+        If the inserts lack the column, all of theirs count: a view or a default may compute it from any.
+        """
         names = [column] if column in retry.distinct else list(retry.distinct)
         new = (retry.distinct[name] - first.distinct.get(name, set()) for name in names)
         return any(map(self.clock.is_current, new))

@@ -1,4 +1,4 @@
-"""The signs of a fault, and the parts of a program, that no cell of the plan covers. Each is a gap."""
+"""Find the signs of a fault, and the parts of a program, that no cell of the plan covers. Each is a gap."""
 
 from __future__ import annotations
 

@@ -167,7 +167,10 @@ def _computed_blocks(clean: Observation, table: str, source: str, block: pa.Tabl
 
 
 def _without_omitted(block: pa.Table, schema: TableSchema) -> pa.Table:
-    """A proxy decodes an omitted field as its type's default, where the server computes the column's."""
+    """Remove the columns that the insert seems to have omitted, so that their defaults are computed.
+
+    A proxy decodes an omitted field as its type's default, where the server computes the column's.
+    """
     omitted = []
     for column in map(schema.column, block.column_names):
         if column.default and all(value.equals(column.type.default) for value in block[column.name]):

@@ -1,4 +1,4 @@
-"""The failures that a proxy in front of real servers cannot cause. Each that can matter is the gap `needs-model`."""
+"""Find the failures that a proxy cannot cause on real servers. Each that can matter is the gap `needs-model`."""
 
 from __future__ import annotations
 

@@ -63,7 +63,11 @@ def reliance_on_kept_copies(seen: Observation) -> Cause | None:
 
 
 def reliance_on_logs(history: History, run: str) -> Cause | None:
-    """ClickHouse buffers each system log for `flush_interval_milliseconds`, by default 7.5 s (SystemLog.cpp)."""
+    """Return a gap if the program read a system log that ClickHouse may not have written yet.
+
+    The model writes a log at once. ClickHouse buffers it for `flush_interval_milliseconds`, by default 7.5 s
+    (SystemLog.cpp).
+    """
     for log in sorted({log for statement in history.statements for log in statement.read_logs}):
         if read := _unflushed_read(history, log):
             return Cause(
@@ -77,7 +81,11 @@ def reliance_on_logs(history: History, run: str) -> Cause | None:
 
 
 def _unflushed_read(history: History, log: str) -> Statement | None:
-    """A flush covers the writes on its servers, but running or queued ones only until another statement follows."""
+    """Return the first read of this log that may miss an earlier write.
+
+    SYSTEM FLUSH LOGS covers only the writes that had finished on the flushed servers. One that was still running or
+    queued counts as unflushed from the next other statement on, which may have waited for it to finish.
+    """
     unflushed: set[Statement] = set()
     running: set[Statement] = set()
     for statement in history.statements:
@@ -101,5 +109,6 @@ def _unflushed_read(history: History, log: str) -> Statement | None:
 
 
 def _flushes(statement: Statement, log: str) -> bool:
+    """Return True for a SYSTEM FLUSH LOGS that names this log, or none."""
     names = statement.facts.table_names
     return "FLUSH_LOGS" in statement.facts.actions and (not names or log in names)

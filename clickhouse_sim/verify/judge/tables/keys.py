@@ -99,7 +99,10 @@ def _with_ids(rests: Keys, identified: set[str], first: Tables, second: Tables) 
 
 
 def _refers_to(identified: set[str], run: Tables, table: str, column: str) -> bool:
-    """A table that only lists ids may name rows that have been deleted, so the column's name suffices there."""
+    """Return True if the column has values of one of the `identified` tables.
+
+    A table that only lists ids may name rows that have been deleted, so the column's name suffices there.
+    """
     own, others = run.contents[table], [run.contents[name] for name in identified & run.contents.keys()]
     if own.columns == (column,) and any(column in each.columns for each in others):
         return True

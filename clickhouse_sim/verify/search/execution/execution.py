@@ -57,7 +57,7 @@ class Execution:
         )
 
     def ports(self, backends: Backends) -> Ports:
-        """The caller must close the jobs. Raises Disturbed."""
+        """Return the scheduler's ports on this machine. The caller must close the jobs. Raises Disturbed."""
         load, sharing = MachineLoad(), _Sharing(self.options, self.mode)
         jobs: Jobs = OneJob(backends, self.run_task)
         if self.mode.is_concurrent:
@@ -65,7 +65,10 @@ class Execution:
         return Ports(time.monotonic, load, jobs, sharing)
 
     def run_task(self, backend: Backend, link: Link, task: Task) -> Result:
-        """With several jobs, this runs in a fork."""
+        """Decide the cells of one task, and report its progress through `link`.
+
+        With several jobs, this runs in a fork.
+        """
         limit, work = copy(self.limit), Work()  # a finding ends no other task before it is confirmed
         limit.has_finding = task.has_finding
         trusts = not self.options.runs_every_cell and task.purpose in (Purpose.PROBES, Purpose.CELLS)

@@ -42,7 +42,10 @@ class Machine(NamedTuple):
         return cls(cores, memory)
 
     def capacity(self, job_bytes: int, reserved_bytes: int = 0, *, has_leases: bool = False) -> Capacity:
-        """`job_bytes` is the memory of one program with its cluster."""
+        """Return how many jobs and processes fit this machine.
+
+        `job_bytes` is the memory of one program with its cluster.
+        """
         cores = math.ceil(self.cores)
         per_core = _BYTES_PER_CORE_WITH_LEASES if has_leases else _BYTES_PER_CORE
         wanted = max(2, cores) * per_core + _JOBS_FOR_ERRORS * min(job_bytes, _MOST_WAITING_BYTES)

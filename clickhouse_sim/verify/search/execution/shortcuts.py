@@ -138,6 +138,10 @@ class Shortcuts:
                 self._warm.prepare(backend.environment(), self._monitor)
 
     def choose(self, baseline: Baseline, backend: Backend, cells: int) -> Mode:
+        """Decide whether the runs with faults start warm, and how many go at once.
+
+        `why_cold` and `why_serial` record the first reason against each shortcut, for the report.
+        """
         is_worthwhile = cells >= _FEWEST_CELLS and not self._is_small
         launcher, seconds = Launcher(self._monitor), baseline.run_seconds
         if self._warm and not is_worthwhile:

@@ -1,4 +1,4 @@
-"""The order of the runs: those that most often find wrong rows come first."""
+"""Order the runs, so that those that most often find wrong rows come first."""
 
 from __future__ import annotations
 

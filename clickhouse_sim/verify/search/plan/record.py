@@ -1,4 +1,4 @@
-"""The reactions that runs have shown, and the cells that they make alike.
+"""Record the reactions that runs have shown, and find the cells that they make alike.
 
 A fault is a situation, which is what happens to the statement, and a signal, which is what the program receives. The
 tables depend only on the situation and on what the program does next.
@@ -58,7 +58,10 @@ class Record:
         self._presumed: dict[tuple[Signal, Place], Reaction] = {}
 
     def add(self, reactions: Mapping[Injection, Reaction]) -> None:
-        """Only statements without effect count, so that the signal alone explains a difference."""
+        """Record the reactions that runs have shown.
+
+        Only those to statements without effect count, so that the signal alone explains a difference.
+        """
         for cell, reaction in reactions.items():
             if cell.fault.name == "session-lost-before-commit" and not cell.skip and cell.position:
                 self._note(cell, self.signal(cell), reaction)  # no other fault has that signal without an effect
@@ -107,10 +110,10 @@ class Record:
         return fault.effect is Effect.FAIL and fault.is_before and not (fault.is_late or fault.is_long)
 
     def site(self, cell: Injection) -> Hashable:
-        """The same code probably handles the errors at all places of a site. A closed connection is tried at each.
+        """Return a key that is equal for the places whose errors the same code probably handles.
 
-        A loop's last batch is apart from the others whatever its size, because a final flush often has its own code.
-        So are the reads after the last write.
+        A closed connection is tried at each place. A loop's last batch is apart from the others whatever its size,
+        because a final flush often has its own code. So are the reads after the last write.
         """
         ending = cell.statement in self._last_batches, cell.statement > self._last_write
         return self._loops[cell.statement], ending, cell.table, self._closed(cell)
@@ -201,7 +204,10 @@ class Record:
         return cell.place, skip, Situation(point), reaction, self._gives_up(cell)
 
     def _key_of_long_wait(self, cell: Injection) -> Hashable | None:
-        """The batches of a loop share these runs. The shorter kills and errors still run at each of them."""
+        """Return a key that is equal for the cells that can share one run with a long wait, or None.
+
+        The batches of a loop share these runs. The shorter kills and errors still run at each of them.
+        """
         if self.is_threaded(cell):
             return None
         is_last = cell.statement in self._last_batches or cell.statement > self._last_write

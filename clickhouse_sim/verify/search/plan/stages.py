@@ -176,7 +176,10 @@ class Stages:
         return groups
 
     def _is_first(self, cell: Injection) -> bool:
-        """These find most wrong places, and the sites. A swap is the riskiest statement, so it waits for no probe."""
+        """Return True for a cell of the first stage.
+
+        These find most wrong places, and the sites. A swap is the riskiest statement, so it waits for no probe.
+        """
         if cell.fault.name in ("lost-response", "lag", "lost-request") or cell.fault.adds_client:
             return True
         if (self._clean.traffic.services or self._options.driver) and cell.fault.name in _FIRST_WITH_A_SOURCE:
@@ -244,9 +247,10 @@ class Stages:
         return cell if self._options.runs_every_cell else self._record.outcome_key(cell) or cell
 
     def _chained_probes(self) -> list[Group]:
-        """A program that exits at a probe gets the next one at that place after its restart, in the same run.
+        """Group the probes so that one run tries several at each place.
 
-        So many failures in a row must not exceed an outage.
+        A program that exits at a probe gets the next one at that place after its restart, in the same run. So many
+        failures in a row must not exceed an outage.
         """
         places, threaded = self._by_threads(self._probes(with_outages=False))
         probes = [cells[: self._options.outage_attempts] for cells in places if not self._overlaps_leases]
@@ -316,9 +320,10 @@ class Stages:
         return {place: cells for place, cells in sorted(probes.items()) if cells}
 
     def _whole_outages(self) -> list[Group]:
-        """An outage ends early if the program only exits. One for each shape of insert shows that it keeps no count.
+        """Choose one outage for each shape of insert that runs to its end.
 
-        A chain of probes has already shown that if every error of a server ends the program at once.
+        An outage usually ends early if the program only exits. The whole one shows that the program keeps no count
+        across restarts. A chain of probes has already shown that if every error of a server ends the program at once.
         """
         record, outages = self._record, defaultdict(list)
         for cell in (cell for cells in self._plan.own.values() for cell in cells):
@@ -341,7 +346,10 @@ def _place(cell: Injection) -> Place:
 
 
 def _is_leading(cell: Injection) -> bool:
-    """An uncertain part in a later partition is usually alike to another cell, once the first has run."""
+    """Return True for a cell of a `LEADING` fault.
+
+    An uncertain part in a later partition is left out: it is usually alike to another cell, once the first has run.
+    """
     return cell.fault.name in LEADING and not (cell.skip and cell.fault.leaves_uncertain_part)
 
 

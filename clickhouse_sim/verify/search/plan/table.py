@@ -1,4 +1,4 @@
-"""The cells of a verification: each fault at each place of the run without faults where it can fire."""
+"""List the cells of a verification: each fault at each place of the run without faults where it can fire."""
 
 from __future__ import annotations
 
@@ -134,7 +134,10 @@ class Plan:
         return {cell: Ending(Verdict.INCONCLUSIVE, gap) for cell, gap in gaps.items()}
 
     def _is_available(self, fault: Fault) -> bool:
-        """On a single real server, only mutations can lag."""
+        """Return True if the backend can inject this fault. Raises BadOptions for a requested lag that cannot occur.
+
+        On a single real server, only mutations can lag.
+        """
         if fault.effect is Effect.LAG and len(self._options.against) == 1:
             if any(isinstance(command, Mutate) for command in self._clean.commands()):
                 return True
@@ -357,7 +360,10 @@ class Plan:
         return [*((*(lag or ()), cell) for cell in flushes if cell in _ends(flushes)), *self._share(drawn)]
 
     def _drawn_schedules(self) -> Iterator[Schedule]:
-        """A delay or a long outage is included only on request."""
+        """Yield random combinations of faults for `--explore`.
+
+        A delay or a long outage is included only if `--faults` names it.
+        """
         chance, later = (random.Random(f"{name} {self._options.seed}") for name in ("explore", "recovery"))
         skipped = (Effect.LAG,) if self._options.faults else (Effect.LAG, Effect.DELAY, Effect.KILL_AFTER_WAIT)
         rows = [cells for fault, cells in self.selected.items() if cells and fault.effect not in skipped]
@@ -480,7 +486,10 @@ def _can_observe(statement: Statement, fault: Fault) -> bool:
 
 
 def _applies(fault: Fault, statement: Statement) -> bool:
-    """The faults of an INSERT with rows fire at its blocks."""
+    """Return True if the fault can fire at this statement as a whole.
+
+    An INSERT with rows is left out, because its faults fire at its blocks.
+    """
     if fault.is_at_commit:
         return any(can_fire(fault, *point) for point in statement.points)
     if fault.effect is Effect.DELAY_DDL:

@@ -109,7 +109,10 @@ def _has_awaited_rows(attempt: Attempt) -> bool:
 
 
 def _ids(attempt: Attempt) -> tuple[str, ...]:
-    """A block id also has the partition, which can come from the clock."""
+    """Return the token and block ids of an insert.
+
+    The token alone is not enough: a block id also has the partition, which can come from the clock.
+    """
     return attempt.token, *(part.block_id or "" for _, part in attempt.parts())
 
 

@@ -55,7 +55,10 @@ class Turns:
         return bool(turn.size) or turn.number == 1
 
     def _place_of_long(self, fault: Fault, service: str) -> tuple[int, int] | None:
-        """A client library with requests in the background, such as Kafka's, handles their single failures itself."""
+        """Return the place at which a long fault hits a service, or None.
+
+        A client library with requests in the background, such as Kafka's, handles their single failures itself.
+        """
         if service not in self.in_background or not self._inserts:
             return self._main_read(fault, service)
         if _closes_all(fault):

@@ -1,4 +1,4 @@
-"""How long the rest of a plan will take."""
+"""Estimate how long the rest of a plan will take."""
 
 from __future__ import annotations
 

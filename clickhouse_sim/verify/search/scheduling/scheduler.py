@@ -183,7 +183,10 @@ class Scheduler:
         return [*self._running, *(entry.task for entry in self._unconfirmed)]
 
     def _needs_next(self, stage: Stage) -> bool:
-        """The later a stage is planned, the more it knows. With one job, it knows all earlier results."""
+        """Return True if it is time to plan this stage.
+
+        The later a stage is planned, the more it knows. With one job, it knows all earlier results.
+        """
         if self._waiting:
             return False
         if stage.awaits_all or self._throttle.limit == 1:
@@ -192,7 +195,10 @@ class Scheduler:
         return not any(stage.awaits(task.group) for task in awaited)
 
     def _is_over(self) -> bool:
-        """After the budget, the plan continues, so that each remaining cell gets that gap."""
+        """Return True if the time limit ends the plan.
+
+        After the budget, the plan continues, so that each remaining cell gets that gap.
+        """
         return not (self.limit.seconds_left() or self.limit.is_budget)
 
     # --- one step ---------------------------------------------------------------------------------------------------
@@ -220,7 +226,10 @@ class Scheduler:
             yield from self._wait()
 
     def _first_finding(self, stage: Stage) -> _Unconfirmed | None:
-        """Other tasks make way for the first wrong rows. Later findings wait until the jobs are idle."""
+        """Return the wrong result to confirm now, or None.
+
+        Other tasks make way for the first wrong rows. Later findings wait until the jobs are idle.
+        """
         if self.limit.has_finding:
             return None
         wrong = [entry for entry in self._unconfirmed if entry.result.is_wrong]
@@ -254,7 +263,10 @@ class Scheduler:
         return None
 
     def _has_room(self, task: Task) -> bool:
-        """A gap may be the first sign of an overload, so nothing starts until it is confirmed."""
+        """Return True if this task may start beside the running ones.
+
+        A gap may be the first sign of an overload, so nothing starts until it is confirmed.
+        """
         if any(self._is_new_gap(entry.result) for entry in self._unconfirmed):
             return False
         if len(self._running) >= self.workload.jobs:
@@ -283,7 +295,7 @@ class Scheduler:
         self.ports.jobs.submit(task)
 
     def _shed_load(self) -> None:
-        """In a stall, cancel the newer half of the tasks."""
+        """Cancel the newer half of the tasks in a stall."""
         runs = self._sheddable()
         self._cancel(list(runs)[self._throttle.shed(list(runs.values())) :])
 

@@ -1,4 +1,4 @@
-"""How many tasks run at once.
+"""Decide how many tasks run at once.
 
 On overloaded cores, a client's timeout fires by accident. A client that then retries at once adds to the load, while
 the server still executes the request that it gave up on. Such an overload sustains itself, and hardly any run ends.
@@ -51,9 +51,10 @@ class Throttle:
             self._mean_idle_cores += (idle_cores - self._mean_idle_cores) * min(1.0, seconds / _MEAN_SECONDS)
 
     def admits(self, running: int, busy: float) -> bool:
-        """`busy` is the cores that the running tasks should need.
+        """Return True if another task may start.
 
-        One task more than there are cores always starts, so that there is progress beside other work.
+        `busy` is the cores that the running tasks should need. One task more than there are cores always starts, so
+        that there is progress beside other work.
         """
         return running < self.limit and (busy <= self._cores or self._has_idle_cores)
 

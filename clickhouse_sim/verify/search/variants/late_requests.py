@@ -56,7 +56,10 @@ def late_read(search: Search) -> Iterator[Conditions]:
 
 
 def _may_read_later(hit: Hit) -> bool:
-    """The rows of a query that has ended are already in the asynchronous insert queue."""
+    """Return True if this overtaken insert could also have read its source after the overtaking statement.
+
+    The rows of a query that has ended are already in the asynchronous insert queue.
+    """
     fault, statement = hit.injection.fault, hit.statement
     is_first_block = hit.attempt is statement.attempts[0]
     return hit.is_overtaken and not fault.ends_query and bool(statement.reads) and is_first_block

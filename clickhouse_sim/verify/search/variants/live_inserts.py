@@ -24,7 +24,7 @@ def single_row(search: Search) -> Iterator[Conditions]:
 
 
 def after_single_row(search: Search, other: Outcome) -> Outcome:
-    """The run with all rows no longer counts, but a gap of an earlier row does."""
+    """Take the run with a single row. The run with all rows no longer counts, but a gap of an earlier row does."""
     has_gap = search.seen.conditions.others.live_row and not search.passed
     return search.outcome if has_gap and not other[1].is_wrong else other
 

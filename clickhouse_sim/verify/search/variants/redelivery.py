@@ -14,9 +14,10 @@ _RIGHT, _LOST = "redelivery in a right run", "redelivery of lost rows"
 
 
 def with_wait(conditions: Conditions, patience: Patience) -> Conditions:
-    """Runs wait in full until that has been in vain once, and then only for as long as rows have taken so far.
+    """Return the conditions with the wait for the source that the runs so far call for.
 
-    Rows also look missing if the program has found them stored, or gives them other values after a fault.
+    Runs wait in full until that has been in vain once, and then only for as long as rows have taken so far. Rows also
+    look missing if the program has found them stored, or gives them other values after a fault.
     """
     is_untried = patience.waited_in_vain.isdisjoint((_RIGHT, _LOST))
     awaits_source = conditions.source.awaits_source or is_untried

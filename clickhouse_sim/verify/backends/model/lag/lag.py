@@ -87,7 +87,10 @@ class Lag:
             await self._changed.wait()
 
     def holds_entry(self, copy: Copy, entry: LogEntry) -> bool:
-        """A queue is not executed in order, so a statement that waits for one entry says nothing about the others."""
+        """Return True if this copy must not execute a log entry yet.
+
+        A queue is not executed in order, so a statement that waits for one entry says nothing about the others.
+        """
         if entry.type is EntryType.MUTATE_PART and copy[1] in self._partial:
             return self._partial[copy[1]].holds(entry)
         return bool(self._missing.get(copy)) and not any(
@@ -185,7 +188,10 @@ class Lag:
             statement.stale_on.setdefault(name, set()).add(copy[0])
 
     def _note_refresh(self, statement: Statement, copy: Copy) -> None:
-        """The copy now lacks only concurrent writes, ALTERs, and the changes that no replica has had to finish."""
+        """Remove from a copy's missing writes those that the statement has waited for.
+
+        The copy now lacks only concurrent writes, ALTERs, and the changes that no replica has had to finish.
+        """
         self._missing[copy] = [
             write
             for write in self._missing[copy]
@@ -304,7 +310,10 @@ class Lag:
         self._waiters = [each for each in self._waiters if each[0] is not statement]
 
     async def _finish_wait(self, statement: Statement, copy: Copy) -> None:
-        """The copy has the statement's own effect, and all others unless its queue has entries that were held."""
+        """Update what a copy lacks after a statement has waited for it.
+
+        The copy has the statement's own effect, and all others unless its queue has entries that were held.
+        """
         if (statement, copy) in self._refreshing:
             self._note_refresh(statement, copy)
         if not self.downtime.blocks(*copy) and all(

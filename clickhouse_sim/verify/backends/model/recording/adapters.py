@@ -214,7 +214,10 @@ class ObservedDdlQueue(DdlQueue):
         return queued
 
     async def statuses(self, command: AwaitDdl) -> list[dict[str, Any]]:
-        """The fault that holds a host reports the timeout itself, without the wait."""
+        """Return the state of a DDL task on each host, with the held ones as offline.
+
+        The fault that holds a host reports the timeout itself, without the wait.
+        """
         if not current_statement():
             return await super().statuses(command)
         await self._trial.replicas.heal()

@@ -29,7 +29,10 @@ def current_origins() -> list[Attempt]:
 
 
 def current_statement() -> Statement | None:
-    """A background task inherits the statement that created its table, but outlives it."""
+    """Return the running statement that this task works for, or None.
+
+    A background task inherits the statement that created its table, but outlives it, so an ended one does not count.
+    """
     statement = STATEMENT.get()
     return statement if statement and statement.ended is None else None
 

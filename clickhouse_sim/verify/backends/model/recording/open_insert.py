@@ -58,7 +58,10 @@ class HoldingWrites(Writes):
         block: pa.Table,
         route: Route,
     ) -> BlockOutcome:
-        """A Distributed table starts an insert on each shard, and those are held instead."""
+        """Hold the live insert if it is due, and then write its block to the table and views as they are by then.
+
+        A Distributed table starts an insert on each shard, and those are held instead.
+        """
         if isinstance(table, DistributedTable) or not self._is_due():
             return await super()._write(name, table, options, source_number, block, route)
         if isinstance(table, MemoryTable):

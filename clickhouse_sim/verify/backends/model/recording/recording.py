@@ -373,6 +373,7 @@ class RecordingServer(Server):
             return await self._execute_observed(command)
 
     async def _execute_observed(self, command: Command) -> list[dict[str, Any]]:
+        """Execute a command, and let the trial and its faults act on it if the program has caused it."""
         if isinstance(command, RankReplicas):
             IS_READING.set(True)
         if current_statement() and refreshable(self.views):
@@ -415,7 +416,10 @@ class RecordingServer(Server):
         return rows
 
     async def _replicate(self, statement: Statement, command: ReplicateDdl) -> list[dict[str, Any]]:
-        """The other replicas of the database execute the entry when the trial lets them."""
+        """Put a statement into the log of a Replicated database.
+
+        The other replicas of the database execute the entry when the trial lets them.
+        """
         tasks = self._trial.lag.ddl
         await self._trial.lag.execute_late_ddl([self._config.name])  # of a statement that overtook this one
         try:

@@ -71,6 +71,7 @@ def _arranged_tables(statements: Sequence[Statement]) -> set[str]:
 
 
 def _cause_of_other_chunks(copy: Statement, sources: Sequence[TableStructure], rows: int) -> _Cause:
+    """Return what can give this INSERT … SELECT another number of chunks, and so another block id, in a retry."""
     if not sources:
         return _Cause.NOTHING
     has_one_thread = copy.facts.settings.get("max_threads") == "1"
@@ -102,7 +103,10 @@ def _cause_of_other_chunks(copy: Statement, sources: Sequence[TableStructure], r
 
 
 def _aggregates(select: Node) -> bool:
-    """An aggregate function with a combinator, such as sumState, is not listed among the functions."""
+    """Return True if the SELECT calls an aggregate function.
+
+    Any function that is not a scalar one counts, because one with a combinator, such as sumState, is not listed.
+    """
     nodes = list(walk(select["select"]))
     if any(node["type"] == "Subquery" or node.get("is_window_function") for node in nodes):
         return False

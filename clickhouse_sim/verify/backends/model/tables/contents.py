@@ -265,7 +265,10 @@ class _Reader:
     def read(
         self, source: ClusterSource, name: TableName, storage: Storage, roles: Roles, merged_by: TableStructure | None
     ) -> _Held:
-        """`merged_by` is the structure of a table that is read with FINAL."""
+        """Return the rows of a table on one server. They are reused if its stored rows have not changed.
+
+        `merged_by` is the structure of a table that is read with FINAL.
+        """
         schema = storage.schema.stored
         columns = with_part(schema) if merged_by else schema
         with source.servers.connect(source.servers.local()) as server:

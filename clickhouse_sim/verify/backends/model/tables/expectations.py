@@ -76,7 +76,7 @@ class _Reader:
         return source.read
 
     def contents(self, name: TableName, wanted: Contents) -> Contents:
-        """The name may also be one that reads other tables."""
+        """Return the wanted columns of a table, or of a view or Distributed table that reads others."""
         if str(name) in self._tables.contents:
             return self._tables.contents[str(name)].projected(wanted.columns)
         local = self._tables.contents.get(self._tables.shown(str(name)))

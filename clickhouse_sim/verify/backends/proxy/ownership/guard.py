@@ -156,7 +156,7 @@ class Guard:
                 raise Refusal(f"with the setting {name}, verify cannot know what it changes")
 
     def _check_tables(self, names: Iterable[TableName], ledgers: Iterable[Ledger]) -> None:
-        """Each table must be owned with all that it reaches, or absent from a database in which it could be."""
+        """Raise Refusal unless each table is owned with all that it reaches, or could be created."""
         for name, ledger in ((name, ledger) for name in names for ledger in ledgers):
             self._check_scope(name.database, str(name))
             if table := self._find(name, ledger):
@@ -191,7 +191,10 @@ class Guard:
                 raise _reaches_foreign(table.name, name, other)
 
     def _check_waiting_views(self, name: TableName, ledger: Ledger) -> None:
-        """A view outlives its source. The server lists it as a dependent only once the name has a table again."""
+        """Raise Refusal if a new table of this name would feed a view that is not owned.
+
+        A view outlives its source. The server lists it as a dependent only once the name has a table again.
+        """
         local = ledger.server.column(f"SELECT name FROM system.databases WHERE engine IN {literals(_VIEW_DATABASES)}")
         where = f"database IN {literals(local)} AND engine = 'MaterializedView'"
         databases = ledger.server.column(f"SELECT DISTINCT database FROM system.tables WHERE {where}")
@@ -259,7 +262,10 @@ class Guard:
             self.replication.members(next(iter(arguments), None) or "", ledger)
 
     def _check_view_sources(self, names: Sequence[TableName], ledger: Ledger) -> None:
-        """A view takes part in the inserts into its source. Releases differ in which of its tables that can be."""
+        """Raise Refusal if a new materialized view reads a table that is not owned.
+
+        A view takes part in the inserts into its source. Releases differ in which of its tables that can be.
+        """
         for name in names:
             is_outside = self._database not in ("", name.database)
             if is_outside or (not self._find(name, ledger) and _exists(name, ledger)):
@@ -335,7 +341,10 @@ def _exists(name: TableName, ledger: Ledger) -> bool:
 
 
 def _is_detached(name: TableName, ledger: Ledger) -> bool:
-    """Old ClickHouse cannot list detached tables, and overwrites one in CREATE or RENAME. Later, that is refused."""
+    """Return True if an old server has a detached table of this name.
+
+    Old ClickHouse cannot list detached tables, and overwrites one in CREATE or RENAME. Later releases refuse that.
+    """
     return ledger.server.is_legacy and has_definition(ledger.server, name)
 
 

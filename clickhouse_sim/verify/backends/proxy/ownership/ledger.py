@@ -150,7 +150,10 @@ class Ledger:
                     yield from self.server.column(f"SELECT name FROM {quoted(table)} WHERE kind = '{Object.PATH}'")
 
     def wake_up(self) -> None:
-        """Old ClickHouse sleeps for 10 s after a stopped queue. A new table wakes its BackgroundProcessingPool."""
+        """Make an old server look at its replication queues now.
+
+        Old ClickHouse sleeps for 10 s after a stopped queue. A new table wakes its BackgroundProcessingPool.
+        """
         if self.server.is_legacy:
             name = quoted(TableName(self.table.database, _WAKE_UP))
             self.server.query(f"CREATE TABLE IF NOT EXISTS {name} (x UInt8) ENGINE = MergeTree ORDER BY x")
@@ -174,7 +177,10 @@ class Ledger:
         return statements + [self._drop("DATABASE", backquote(name)) for name in sorted(databases)]
 
     def _detached_tables(self, databases: Collection[str]) -> list[TableName]:
-        """Without a condition, 24.8 to 25.8 fail if the server has an external database, such as PostgreSQL."""
+        """List the detached tables of these databases.
+
+        Without a condition, 24.8 to 25.8 fail if the server has an external database, such as PostgreSQL.
+        """
         sql = f"SELECT database, table FROM system.detached_tables WHERE database IN {literals(databases)}"
         try:
             listed = [TableName(*row) for row in self.server.rows(sql)]
@@ -211,7 +217,10 @@ class Ledger:
         return list(dict.fromkeys(done))
 
     def _drop_in_any_order(self, statements: list[str]) -> list[str]:
-        """A table cannot be dropped before a dictionary that reads it, and the other way round."""
+        """Run DROP statements, and repeat the failed ones while others succeed.
+
+        A table cannot be dropped before a dictionary that reads it, and the other way round.
+        """
         errors = {}
         for sql in statements:
             try:
@@ -227,7 +236,10 @@ class Ledger:
         return statements
 
     def _finish_delayed_drops(self) -> None:
-        """After DROP without SYNC, a table keeps its znodes for eight minutes (DatabaseCatalog.cpp)."""
+        """Remove the owned tables that are dropped but still kept, by UNDROP and another DROP.
+
+        After DROP without SYNC, a table keeps its znodes for eight minutes (DatabaseCatalog.cpp).
+        """
         uuids = self._identities - {table.identity for table in self.tables.values()}
         if self.server.is_legacy or not uuids:
             return

@@ -65,7 +65,10 @@ class Replication:
         return members
 
     def claim_path(self, engine: Node, table: TableName, ledger: Ledger) -> None:
-        """A table with the path of an existing one would become its replica."""
+        """Claim the ZooKeeper path of a new table, or raise Refusal if it is in use.
+
+        A table with the path of an existing one would become its replica.
+        """
         text, replica = (
             self._expanded(argument, ledger, database=table.database, table=table.table)
             for argument in _path_and_replica(engine, ledger.server)
@@ -86,7 +89,10 @@ class Replication:
         self.free_paths[path] = {replica}
 
     def check_table(self, table: Table) -> None:
-        """A change to a replicated table reaches every replica of its path."""
+        """Raise Refusal if a table may have a replica outside the verification.
+
+        A change to a replicated table reaches every replica of its path.
+        """
         if not table.path:
             return
         # The server's configuration may have given it a path that `claim_path` could not foresee.

@@ -179,7 +179,10 @@ class HttpRequest(Request):
             return self._read_response(self._response, is_read, holds_response)
 
     def _pass_on(self, piece: bytes) -> None:
-        """A client may close its connection as soon as it has the status, without reading the body."""
+        """Send a piece of the response, and note whether the client was still there for the first one.
+
+        A client may close its connection as soon as it has the status, without reading the body.
+        """
         if not (self.was_answered or self.sends_status_early):
             self.was_answered = not self.has_left()
         self._client.send(piece)

@@ -82,7 +82,7 @@ class Message:
 
 
 def headers_of(head: h11.Request | h11.Response) -> dict[str, str]:
-    """The names are in lower case. As in ClickHouse, the first of several values counts."""
+    """Return the headers by their names in lower case. As in ClickHouse, the first of several values counts."""
     return {name.decode(): value.decode(errors="surrogateescape") for name, value in reversed(head.headers)}
 
 

@@ -124,7 +124,10 @@ def read_server_hello(tap: Tap, client_revision: int) -> tuple[bytes, int]:
 
 
 def find_native_port(server: Server, ledger: TableName) -> int:
-    """A container may publish another port than the server reports, so the ledger must be behind it."""
+    """Return the server's native port. Raises Refusal.
+
+    A container may publish another port than the server reports, so a port counts only if the ledger is behind it.
+    """
     reason = "the server does not report it"
     for port in [server.native_port] if server.native_port else _reported_ports(server):
         try:

@@ -61,7 +61,7 @@ class Wire:
             return b""
 
     def shut_down(self, direction: int = socket.SHUT_RDWR) -> None:
-        """Any thread may call this."""
+        """Shut the socket down. Any thread may call this."""
         self.is_open = False
         with suppress(OSError):
             socket.socket.shutdown(self.socket, direction)
