@@ -1,10 +1,15 @@
-"""Compares the parts on the disk with the registered ones when a server starts.
+"""Reconcile the parts on disk with those registered in the coordinator, when a table starts.
 
-ClickHouse: StorageReplicatedMergeTree.cpp, `checkParts`. What is on the disk but not registered goes to
-`detached/`: never deleted, for it may be all that is left of an insert. Too much of it means that this may be the
-wrong disk or the wrong znodes, and nothing is touched. What is registered but not on the disk is fetched again, but
-only once the replica is active: until then another server may live under its name. What an entry in the queue
-drops and is not registered any more is deleted: a crash has come between its steps.
+The disk and the znodes do not change atomically, so after a crash they can differ:
+
+- A part that is on disk but not registered moves to `detached/`. It is not deleted, because it may be all that is
+  left of an insert. If such parts have too many rows, the disk or the replica name may be wrong, so nothing is
+  changed.
+- An unregistered part that a queue entry drops is deleted: the crash came between the two steps of the drop.
+- A part that is registered but not on disk is fetched again. That waits until the replica is active, because until
+  then another server may be running under its name.
+
+ClickHouse: StorageReplicatedMergeTree.cpp, `checkParts`.
 """
 
 from __future__ import annotations
@@ -30,11 +35,11 @@ log = logging.getLogger(__name__)
 
 
 async def check_up_parts(state: TableState, session: ServerSession, *, forced: bool = False) -> None:
-    """Once at a server's start, before the table becomes active: detach what is not registered.
+    """Detach the parts that are not registered. Call it once, before the table becomes active.
 
-    Raises TooManyUnexpectedDataParts, and does nothing, when that is more than `replicated_max_ratio_of_wrong_parts`
-    of all rows, unless it is `forced` or the replica's znode `flags/force_restore_data` is there, which goes then.
-    Raises CoordinationError and OSError: try again.
+    Raises TooManyUnexpectedDataParts, changing nothing, if they have more than `replicated_max_ratio_of_wrong_parts`
+    of all rows. `forced` skips that check, and so does the replica's znode `flags/force_restore_data`, which is then
+    deleted. After CoordinationError or OSError, the call can be repeated.
     """
     registered = await _registered(state, session)
     dropped = await _dropped_by_queue(state, session)
@@ -55,7 +60,7 @@ async def check_up_parts(state: TableState, session: ServerSession, *, forced: b
 
 
 async def take_force_flag(disk: Disk) -> bool:
-    """Whether an operator forces every table of this start, by an empty file; it goes, and the next start is sane."""
+    """Return whether an operator has created FORCE_FILE, and delete it, so that it forces only this start."""
     if not await disk.exists(FORCE_FILE):
         return False
     log.warning("skipping the limits on wrong parts (flag %s)", FORCE_FILE)
@@ -64,10 +69,10 @@ async def take_force_flag(disk: Disk) -> bool:
 
 
 async def fetch_missing_parts(state: TableState, session: ServerSession) -> None:
-    """Under each new session, with the queue loaded and nothing running yet: fetch again what is registered only.
+    """Queue a fetch for each registered part that is not on disk, unless another part covers it.
 
-    Of those only the ones that no other covers, for the others would be replaced at once. Raises CoordinationError
-    and OSError.
+    Call it under each new session, after the queue is loaded and before it runs. Raises CoordinationError and
+    OSError.
     """
     registered = await _registered(state, session)
     missing = [
@@ -87,7 +92,7 @@ async def _registered(state: TableState, session: ServerSession) -> list[PartNam
 
 
 async def _dropped_by_queue(state: TableState, session: ServerSession) -> list[PartName]:
-    """What the entries in this replica's queue drop."""
+    """Return the ranges that the entries in this replica's queue drop."""
     znodes = state.znodes
     paths = [znodes.queue_entry(name) for name in await session.children(znodes.queue)]
     answers = zip(paths, await session.get_many(paths), strict=True)
@@ -96,7 +101,7 @@ async def _dropped_by_queue(state: TableState, session: ServerSession) -> list[P
 
 
 def _unexpected(state: TableState, registered: Collection[PartName]) -> list[StoredPart]:
-    """The parts on the disk that are not registered, but not those that a registered one has replaced."""
+    """Return the unregistered parts on disk, except those that a registered active part covers."""
 
     def is_replaced(part: StoredPart) -> bool:
         covering = state.store.active_containing(part.name)

@@ -1,4 +1,7 @@
-"""Removes what has had its time: covered parts, log entries that everybody has copied, old deduplication ids.
+"""Delete outdated parts, copied log entries and expired block ids.
+
+Each insert and merge leaves some of them behind, so the disk and the coordinator would grow without limit. The same
+task removes finished mutations and drops empty parts.
 
 ClickHouse: ReplicatedMergeTreeCleanupThread.cpp, `iterate`; StorageReplicatedMergeTree.cpp,
 `clearOldPartsAndRemoveFromZK`.
@@ -62,7 +65,7 @@ async def clean_up(state: TableState, session: ServerSession) -> None:
 
 
 async def remove_old_parts(state: TableState, session: ServerSession) -> int:
-    """Unregister and delete the parts that are outdated for longer than `old_parts_lifetime`; how many those were."""
+    """Unregister and delete the parts that have been outdated for `old_parts_lifetime`. Return their number."""
     old = state.store.outdated_before(state.now() - state.structure.settings.old_parts_lifetime)
     for part in old:
         await _unregister(state, session, part)

@@ -1,4 +1,4 @@
-"""How long a table waits between two cleanups: the less there was to do, the longer.
+"""Adapt the time between two cleanups to the table's insert rate, so that an idle table sends few requests.
 
 ClickHouse: ReplicatedMergeTreeCleanupThread.cpp, `run`, `iterate`.
 """
@@ -14,7 +14,7 @@ _ENTRIES_PER_BLOCK = 1.3  # a merge of four or five parts is one more log entry 
 
 @dataclass(frozen=True, slots=True)
 class Cleaned:
-    """How much one cleanup removed."""
+    """The numbers of parts, log entries and block ids that one cleanup removed."""
 
     parts: int = 0
     log_entries: int = 0
@@ -22,12 +22,16 @@ class Cleaned:
 
     @property
     def points(self) -> float:
-        """About how many inserted blocks that was: each leaves an id, a log entry and a part."""
+        """Estimate how many inserted blocks were cleaned up. Each leaves an id, a log entry and a part."""
         return (self.deduplication_ids / 2 + (self.log_entries + self.parts) / _ENTRIES_PER_BLOCK) / 3
 
 
 class CleanupPeriod:
-    """The period of one table: adjusted after each cleanup but the first, which finds what a start has left."""
+    """Chooses the time until a table's next cleanup: the less the last one removed, the longer.
+
+    The first cleanup is ignored, because it removes what had accumulated before the start. ClickHouse:
+    ReplicatedMergeTreeCleanupThread.cpp, `run`.
+    """
 
     def __init__(self, settings: MergeTreeSettings) -> None:
         self.settings = settings
@@ -35,7 +39,7 @@ class CleanupPeriod:
         self._is_first = True
 
     def after(self, cleaned: Cleaned, random_seconds: float) -> float:
-        """Seconds until the next cleanup, so that it has about the preferred number of points to remove."""
+        """Return the seconds until the next cleanup, which should then find about the preferred number of points."""
         settings = self.settings
         preferred = settings.cleanup_thread_preferred_points_per_iteration
         if preferred and not self._is_first:

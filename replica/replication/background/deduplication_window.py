@@ -1,8 +1,11 @@
-"""Forgets deduplication ids that are too many or too old.
+"""Evict the block ids that lie outside the deduplication window, by their number or by their age.
 
-ClickHouse: ReplicatedMergeTreeCleanupThread.cpp, `clearOldBlocks`. The window is enforced only during cleanup; until
-then, surplus ids still deduplicate. Each generation of ids has its own directory. All are cleaned, because other
-replicas or an older ClickHouse may have written there.
+Each inserted block leaves its id as a znode, so that a retry is recognized. The window bounds how many znodes that
+takes, and thus how late a retry may come. It is enforced only during cleanup; until then, surplus ids still
+deduplicate. Each generation of ids has its own directory. All are cleaned, because other replicas or an older
+ClickHouse may have written there.
+
+ClickHouse: ReplicatedMergeTreeCleanupThread.cpp, `clearOldBlocks`.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ class DeduplicationId:
 
 
 def outside_window(ids: Iterable[DeduplicationId], size: int, seconds: int) -> list[DeduplicationId]:
-    """The ids to forget: all but the `size` newest, and those older than `seconds` before the newest; newest first.
+    """Return the ids to evict, newest first: all but the `size` newest, and those older than `seconds`.
 
     Ages are measured from the newest id, so no id expires by age while there are no inserts.
     """
@@ -41,7 +44,7 @@ def outside_window(ids: Iterable[DeduplicationId], size: int, seconds: int) -> l
 
 
 def window_of(kind: HashKind, settings: MergeTreeSettings) -> tuple[int, int]:
-    """How many ids of a generation are kept, and for how many seconds."""
+    """Return how many ids of a generation are kept, and for how many seconds."""
     if kind is HashKind.ASYNC:
         return (
             settings.replicated_deduplication_window_for_async_inserts,
@@ -51,18 +54,18 @@ def window_of(kind: HashKind, settings: MergeTreeSettings) -> tuple[int, int]:
 
 
 class DeduplicationWindows:
-    """Keeps the ids of one table within their windows, one a generation."""
+    """Enforces the windows of one table, which has one for each generation of ids."""
 
     def __init__(self, state: TableState, session: ServerSession) -> None:
         self._windows = [DeduplicationWindow(state, session, kind) for kind in HashKind]
 
     async def forget_outside(self) -> int:
-        """Remove what is outside of the windows now; how many ids. Raises CoordinationError if it cannot look."""
+        """Evict the ids outside the windows, and return their number. Raises CoordinationError if a read fails."""
         return sum([await window.forget_outside() for window in self._windows])
 
 
 class DeduplicationWindow:
-    """Keeps the ids of one directory within their window, and remembers those that it has looked at."""
+    """Enforces the window of one directory. It caches the ids' creation times, so a cleanup reads only new ones."""
 
     def __init__(self, state: TableState, session: ServerSession, kind: HashKind = HashKind.UNIFIED) -> None:
         self._state = state
@@ -72,7 +75,7 @@ class DeduplicationWindow:
         self._known: dict[str, DeduplicationId] = {}
 
     async def forget_outside(self) -> int:
-        """Remove the ids that are outside of the window now; how many. Raises CoordinationError if it cannot look."""
+        """Evict the ids outside the window, and return their number. Raises CoordinationError if a read fails."""
         await self._look()
         if outside := self._outside():
             # Read them again, up to date: an id may have been removed and created again.

@@ -1,4 +1,9 @@
-"""Drop the parts that merges and mutations left without rows. ClickHouse: MergeTreeData.cpp, `clearEmptyParts`."""
+"""Drop the parts that merges and mutations have left without rows, as after a DELETE or an expired TTL.
+
+A replicated table drops them through its log, so that every replica does the same.
+
+ClickHouse: MergeTreeData.cpp, `clearEmptyParts`.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,7 @@ log = logging.getLogger(__name__)
 
 
 async def drop_empty_parts(state: TableState) -> None:
-    """Log a DROP_PART for each, without waiting for it. Raises ClickHouseError and CoordinationError."""
+    """Log a DROP_PART for each empty part, without waiting for it. Raises ClickHouseError and CoordinationError."""
     if not state.is_leader:
         return
     for part in _empty_parts(state):
@@ -28,7 +33,7 @@ async def drop_empty_parts(state: TableState) -> None:
 
 
 async def drop_empty_local_parts(state: PlainState) -> None:
-    """Raises OSError."""
+    """Drop the empty parts of a non-replicated table at once. Raises OSError."""
     if _empty_parts(state):
         await to_the_end(drop_parts(state, lambda: _empty_parts(state), detach=False))
 

@@ -1,7 +1,9 @@
-"""Trim the log entries that all replicas have copied, except replicas that are marked lost.
+"""Trim the replication log: delete the entries that every replica has copied into its queue.
 
-A replica that is away holds the log back until it has missed more than `max_replicated_logs_to_keep` entries. Then it
-is marked lost, and becomes a copy of another one (`replica.replication.background.lost_replica`) when it returns.
+An offline replica holds the log back, so that it can catch up when it returns. To bound the log, it is marked as lost
+once it has missed more than `max_replicated_logs_to_keep` entries. The log then no longer waits for it, and it must
+clone another replica (`lost_replica.py`).
+
 ClickHouse: ReplicatedMergeTreeCleanupThread.cpp, `clearOldLogs`, `markLostReplicas`.
 """
 
@@ -27,7 +29,7 @@ _VICTIMS_IN_MULTI = 401
 
 @dataclass(frozen=True, slots=True)
 class LogReader:
-    """What the znodes say of one replica; `is_lost` is None for one of a release that did not know of it."""
+    """One replica's position in the log, from its znodes. `is_lost` is None if its release has no such znode."""
 
     name: str
     host_version: int
@@ -37,20 +39,21 @@ class LogReader:
 
     @property
     def is_recovering(self) -> bool:
-        """It is cloning another replica at this moment, or about to."""
+        """Whether the replica is cloning another one, or is about to."""
         return self.is_active and self.is_lost is True
 
     def falls_behind(self, keep_mark: str) -> bool:
-        """Whether the log need not wait for it any longer."""
+        """Return whether the replica is to be marked as lost: it is offline, and needs entries before `keep_mark`."""
         return not self.is_active and self.is_lost is False and _entry_name(self.log_pointer) < keep_mark
 
 
 @dataclass(frozen=True, slots=True)
 class Trimming:
-    """The entries to remove, ascending, and the replicas, with their host versions, that will not see them.
+    """A plan: the log entries to delete, in ascending order, and the replicas that will miss them.
 
-    Those in `to_mark` must be marked lost before. A replica of either kind that has another host version by now is
-    active again: then nothing may be removed.
+    The replicas in `to_mark` must first be marked as lost, and those in `marked` already are. Both map a name to the
+    version of its `host` znode. A replica writes that znode when it becomes active, so if a version has changed,
+    nothing may be deleted.
     """
 
     victims: list[str]
@@ -61,9 +64,9 @@ class Trimming:
 def plan_trimming(
     log_names: Sequence[str], readers: Sequence[LogReader], settings: MergeTreeSettings
 ) -> Trimming | None:
-    """Plan the trimming of a log with these ascending entries. None means that no replica is marked either.
+    """Choose which of the ascending `log_names` to delete. Return None if none; no replica is then marked either.
 
-    Raises AllReplicasLost when it would leave no replica that is not lost.
+    Raises AllReplicasLost if the plan would leave only lost replicas, since they would have none to clone.
     """
     if not log_names:
         return None
@@ -96,13 +99,13 @@ def _host_versions(readers: Sequence[LogReader]) -> dict[str, int]:
 
 
 async def trim_log(state: TableState, session: ServerSession) -> int:
-    """Cut off what can go now; how many entries that was.
+    """Delete the log entries that are no longer needed, and return their number.
 
-    Raises AllReplicasLost, ReplicaStatusChanged when a replica that was to be marked lost has come back, and
-    CoordinationError; the next time will see.
+    Raises AllReplicasLost, CoordinationError, and ReplicaStatusChanged if a replica became active before it was
+    marked as lost. The next cleanup tries again.
     """
     table, settings = state.znodes.table, state.structure.settings
-    # Replicas do not all start to cut at once when the log reaches its length.
+    # The threshold is random, so that the replicas do not all start to trim at once.
     factor = drawn_factor(state.environment.chance, "length of the log", 1.05, 1.15)
     log_stat = await session.exists(table.log)
     if log_stat is None or log_stat.num_children < int(settings.min_replicated_logs_to_keep * factor):

@@ -1,4 +1,8 @@
-"""A lost or new replica takes over the parts and the queue of another one.
+"""Recover a lost replica, or fill a new one, by cloning another replica's log pointer, queue and list of parts.
+
+Such a replica cannot catch up from the log, because the entries that it needs may have been trimmed. Cloning copies
+no data: it queues a fetch for each of the source's parts. `is_lost` is cleared last, so an interrupted clone starts
+again.
 
 ClickHouse: StorageReplicatedMergeTree.cpp, `cloneReplicaIfNeeded`, `cloneReplica`.
 """
@@ -29,7 +33,7 @@ from replica.storage.parts.part_store import PartState
 
 @dataclass(frozen=True, slots=True)
 class _Source:
-    """The replica to clone, at one moment: its queue, and the version under which it was not lost."""
+    """The replica to clone, with its queue at one moment, and the version at which its `is_lost` was 0."""
 
     znodes: ReplicaZnodes
     is_lost_version: int
@@ -37,9 +41,10 @@ class _Source:
 
 
 async def clone_if_lost(state: TableState, session: ServerSession) -> None:
-    """Nothing if `is_lost` is 0; else become a copy of the most advanced replica and set it to 0.
+    """Clone the most advanced replica and set `is_lost` to 0, unless it is 0 already.
 
-    Raises AllReplicasLost, ReplicaStatusChanged (begin again) and CoordinationError; the replica then stays lost.
+    Raises AllReplicasLost, CoordinationError, and ReplicaStatusChanged if the source became lost. The replica then
+    stays lost, and the call can be repeated.
     """
     znodes = state.znodes
     try:
@@ -59,7 +64,7 @@ async def clone_if_lost(state: TableState, session: ServerSession) -> None:
 
 
 async def _most_advanced(session: ServerSession, znodes: ReplicaZnodes) -> ReplicaZnodes:
-    """The replica, active or not, with the least still to do."""
+    """Return the replica, active or not, with the fewest entries left to copy and execute. Lost ones are skipped."""
     table = znodes.table
     log_names = await session.children(table.log)
     past_log = sequence_number(log_names[-1]) + 1 if log_names else 0
@@ -89,7 +94,11 @@ async def _empty_queue(session: ServerSession, znodes: ReplicaZnodes) -> None:
 
 
 async def _take_over_pointer(state: TableState, session: ServerSession, source: ReplicaZnodes) -> _Source:
-    """Set the log pointer to the source's, at a moment when its queue is known."""
+    """Copy the source's log pointer, and return the queue that it had at that pointer.
+
+    If the source pulled entries between the two reads, the check of the pointer's version fails, and both are
+    repeated.
+    """
     znodes = state.znodes
     while True:
         is_lost, is_lost_stat = await session.get(source.is_lost)
@@ -128,9 +137,10 @@ async def _take_over_parts(state: TableState, session: ServerSession, source: _S
             wanted.add(entry.new_part)
     await _check_not_lost(session, source)
     await _leave_unknown_parts(state, session, {*wanted, *_results(source.queue)})
-    # What waits for its quorum may wait for this very replica, so unlike in ClickHouse its fetch says so.
+    # A pending quorum may need this replica, so unlike in ClickHouse the part's fetch carries the quorum.
     quorums = await required_quorums(session, znodes.table)
-    # Read after those: what waits no longer is settled, or is here. The source may not know yet that it has failed.
+    # Read second: a quorum that is no longer pending was reached or is listed here.
+    # The source may not know yet that it has failed.
     failed = {part for _, part in await failed_parts(session, znodes.table)}
     is_restoring = await has_waiting_parts(state)
     entries = [
@@ -182,7 +192,7 @@ async def _in_batches(session: ServerSession, operations: Sequence[Operation]) -
 
 
 def _results(queue: Iterable[tuple[str, LogEntry]]) -> list[PartName]:
-    """What the entries other than fetches will make: such a part here is the same one, made earlier."""
+    """Return the parts that the entries other than fetches will produce. A local part of that name is the same."""
     others = [entry for _, entry in queue if entry.type is not EntryType.GET_PART]
     return [part for entry in others for part in entry.virtual_parts]
 
@@ -205,7 +215,11 @@ async def _check_not_lost(session: ServerSession, source: _Source) -> None:
 async def _fetch_entry(
     session: ServerSession, source: _Source, part: PartName, quorum: int, *, is_restoring: bool
 ) -> LogEntry:
-    """A replica that is being restored probably has the part in `detached/`. Only a fetch counts for a quorum."""
+    """Return the entry that gets a part: GET_PART, or ATTACH_PART for a replica that is being restored.
+
+    That one probably has the part in `detached/`. Only a fetch counts toward a quorum, so such a part is always
+    fetched.
+    """
     [znode] = await session.get_many([source.znodes.part(str(part))])
     created = 0 if znode is None else znode[1].ctime // 1000
     if is_restoring and znode is not None and znode[0] and not quorum:

@@ -1,6 +1,9 @@
-"""Deletes the parts of a table that is not replicated once a merge has covered them for long enough.
+"""Clean up a non-replicated table: delete its outdated parts, finished mutations and empty parts.
 
-ClickHouse: StorageMergeTree.cpp, `scheduleDataProcessingJob`, and MergeTreeData.cpp, `clearOldPartsFromFilesystem`.
+A part that a merge has replaced stays on disk for `old_parts_lifetime`. `cleanup.py` does this job for a replicated
+table.
+
+ClickHouse: StorageMergeTree.cpp, `scheduleDataProcessingJob`; MergeTreeData.cpp, `clearOldPartsFromFilesystem`.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ log = logging.getLogger(__name__)
 
 
 async def delete_old_parts(table: PlainState) -> None:
-    """Run now and every `cleanup_delay_period` seconds. A change of settings restarts the period."""
+    """Clean up now and every `cleanup_delay_period` seconds. A change of settings restarts the period."""
     while True:
         await table.blockers.wait_until_going(Action.CLEANUP)
         table.cleanup_wanted.clear()

@@ -1,9 +1,13 @@
 """Check missing or unreadable parts, so that the queue does not wait for them forever.
 
-ClickHouse: ReplicatedMergeTreePartCheckThread.cpp, `checkPartAndFix`, `searchForMissingPartAndFetchIfPossible`. There
-are three results: nothing is wrong (or another replica will supply the part), the part is fetched again
-(`replica.replication.operations.fetch_again`), or it is lost forever (`replica.replication.operations.lost_part`).
-An active part that is not registered, such as that of an insert whose commit never arrived, is detached.
+A check has one of these results:
+
+- Nothing is wrong, or another replica will supply the part.
+- The part is registered here but is broken or missing, so it is fetched again (`operations/fetch_again.py`).
+- No replica has it, so it is lost forever and an empty part replaces it (`operations/lost_part.py`).
+- It is active but not registered, as after an insert whose commit never arrived, so it is detached.
+
+ClickHouse: ReplicatedMergeTreePartCheckThread.cpp, `checkPartAndFix`, `searchForMissingPartAndFetchIfPossible`.
 """
 
 from __future__ import annotations
@@ -33,7 +37,7 @@ _OUTDATED_SLACK_SECONDS = 30.0
 
 
 async def check_parts(state: TableState, session: ServerSession, puller: Puller) -> None:
-    """Check each part when its time has come, one after another, until the session is lost."""
+    """Check each scheduled part when it is due, one at a time, until the session is lost."""
     loop = asyncio.get_running_loop()
     while True:
         name = state.parts_to_check.due(loop.time())
@@ -56,9 +60,9 @@ async def check_parts(state: TableState, session: ServerSession, puller: Puller)
 
 
 async def check_part(state: TableState, session: ServerSession, puller: Puller, name: PartName) -> float | None:
-    """Check one part and do what is to be done; seconds until it is to be looked at again, None for never.
+    """Check and repair one part. Return the seconds until its next check, or None if it needs none.
 
-    Raises CoordinationError, OSError, and Aborted while the log may not be copied.
+    Raises CoordinationError, OSError, and Aborted while log pulling is stopped.
     """
     covering = state.store.active_containing(name)
     if covering is not None and covering.name != name:
@@ -93,9 +97,9 @@ async def _registered(session: ServerSession, path: str) -> PartHeader | None:
 
 
 async def _unexpected(state: TableState, part: StoredPart) -> float | None:
-    """A part that is here but not registered may still become so while it is young.
+    """Detach an unregistered part, or return the seconds to wait if it is so young that its commit may still arrive.
 
-    An uncertain part cannot: the session of its commit has ended.
+    The commit of an uncertain part cannot arrive any more, because its session has ended.
     """
     age = state.now() - part.modification_time
     if age < YOUNG_PART_SECONDS and part.name not in state.parts_to_check.uncertain:
@@ -108,7 +112,7 @@ async def _unexpected(state: TableState, part: StoredPart) -> float | None:
 async def _verify(
     state: TableState, session: ServerSession, puller: Puller, part: StoredPart, registered: PartHeader
 ) -> None:
-    """Read the part whole and compare it with its znode; a broken one goes to `detached/` and is fetched again."""
+    """Verify all of the part's data against its znode. A broken part moves to `detached/` and is fetched again."""
     environment = state.environment
     try:
         files = await state.store.files(part.name)
@@ -127,10 +131,11 @@ async def _verify(
 
 
 async def _search(state: TableState, session: ServerSession, puller: Puller, name: PartName) -> None:
-    """Find out whether some replica, active or not, has the part or one that covers it, or pieces to make it of.
+    """Replace a missing part with an empty one, unless some replica, active or not, can still supply its rows.
 
-    ClickHouse hopes for a merge only when there are pieces at both ends of the part; here any piece is worth waiting
-    for, since an empty part in its place would take its rows away.
+    That replica may have the part, one that covers it, or parts that it covers. ClickHouse waits for a merge only if
+    such smaller parts exist at both ends of the range. Here any of them is enough, since the empty part would cover
+    it and remove its rows.
     """
     await session.sync(state.znodes.table.root)  # never declare a part lost on stale reads
     registered = await _parts_of_replicas(state, session)
@@ -168,7 +173,7 @@ async def _parts_of_replicas(state: TableState, session: ServerSession) -> list[
 
 
 def _entry_making(state: TableState, name: PartName) -> QueuedEntry | None:
-    """The merge or mutation in the queue whose result the part is."""
+    """Return the queued merge or mutation that produces the part."""
     return next(
         (each for each in state.queue if each.entry.type in MERGE_TYPES and each.entry.new_part == name), None
     )

@@ -1,7 +1,14 @@
-"""Makes a replica active under each new session, and read-only in between.
+"""Activate a replica under each new coordinator session, and keep it read-only between sessions.
 
-ClickHouse: ReplicatedMergeTreeRestartingThread.cpp. The order matters: `is_active` first, because cleaners
-respect the log pointer of active replicas only; then the queue from its znodes; then the log.
+When a session ends, its ephemeral `is_active` znode is deleted, and the replica no longer knows which of its requests
+were applied. It therefore starts from the znodes each time, in this order:
+
+- It creates `is_active`. From then on, no other replica marks it as lost and trims the log entries that it needs.
+- It clones another replica if it was marked as lost before that.
+- It loads its queue, and pulls the new entries of the log.
+- It runs the queue, merge selection, cleanup and the other tasks, until the session is lost.
+
+ClickHouse: ReplicatedMergeTreeRestartingThread.cpp.
 """
 
 from __future__ import annotations
@@ -50,10 +57,11 @@ SessionTask = Callable[[ServerSession], Coroutine[None, None, None]]
 
 
 async def keep_active(state: TableState, host: Host, identifier: str, move_parts: SessionTask) -> None:
-    """Activate under every session of the server, until cancelled.
+    """Activate the replica under every session of the server, until cancelled.
 
-    `identifier` names this process in `is_active`, so that a restart within it knows its own left-over.
-    `move_parts` drives the moves of parts between shards, where the table allows them.
+    `identifier` is stored in `is_active`. By it, this process recognizes the znode of its own earlier session, and
+    deletes it instead of waiting for it to expire. `move_parts` drives the moves of parts between shards, where the
+    table allows them.
     """
     retry_seconds = _SHORTEST_RETRY_SECONDS
     place = TakenPlace(state.znodes)
@@ -89,7 +97,7 @@ def _first_error(problem: Exception) -> ClickHouseError:
 async def _try_to_activate(
     state: TableState, session: ServerSession, host: Host, identifier: str
 ) -> LogPuller | None:
-    """Return None if the replica stays read-only for a known reason. Raises ReplicaIsAlreadyActive."""
+    """Activate the replica. Return None if it stays read-only for a known reason. Raises ReplicaIsAlreadyActive."""
     try:
         return await _activate(state, session, host, identifier)
     except ReplicaIsAlreadyActive:
@@ -109,12 +117,12 @@ async def _withdraw(state: TableState, session: ServerSession) -> None:
 
 
 async def _wait_for_place(state: TableState, session: ServerSession, place: TakenPlace) -> None:
-    """Read-only with the reason and how long it may take, until `is_active` goes, or it is time to look again."""
+    """Stay read-only until the other session's `is_active` is deleted, or for LONGEST_RETRY_SECONDS at most."""
     watch = Watch()
     try:
         stat = await session.exists(state.znodes.is_active, watch)
     except CoordinationError:
-        return  # the session is over: the next one will see
+        return  # the session has ended; the next one checks again
     if stat is None:
         return
     reason = place.reason(stat.ephemeral_owner, state.now(), session.timeout_seconds)
@@ -143,7 +151,7 @@ async def _activate(state: TableState, session: ServerSession, host: Host, ident
 
 
 async def _announce(state: TableState, session: ServerSession, host: Host, identifier: str) -> None:
-    """Make `is_active`, which lives as long as the session, and say where this replica is reached."""
+    """Create the ephemeral `is_active`, and write the replica's address to `host`. Raises ReplicaIsAlreadyActive."""
     znodes = state.znodes
     try:
         value, _ = await session.get(znodes.is_active)

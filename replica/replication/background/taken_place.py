@@ -1,8 +1,4 @@
-"""A replica's place that another session holds: since when, and what that means.
-
-A killed server's session lasts until the session timeout. A replica that finds `is_active` waits that long; if the
-znode remains, another running server has the same replica name.
-"""
+"""Explain why a replica stays read-only while another session holds its `is_active` znode."""
 
 from __future__ import annotations
 
@@ -12,7 +8,11 @@ from replica.protocol.znodes import ReplicaZnodes
 
 
 class TakenPlace:
-    """What one server sees of the `is_active` that is in its way."""
+    """Tracks how long another session has held the replica's `is_active` znode.
+
+    A killed server's session lasts until the session timeout. If the znode remains for longer, another running server
+    has the same replica name.
+    """
 
     def __init__(self, znodes: ReplicaZnodes) -> None:
         self._znodes = znodes
@@ -20,7 +20,7 @@ class TakenPlace:
         self._seen_since = 0.0
 
     def reason(self, owner: int, now: float, timeout_seconds: float) -> str:
-        """Why the replica is read-only, and for how long: session `owner` holds the place at `now`, in seconds."""
+        """Return why the replica is read-only, given that the session `owner` holds the znode at the time `now`."""
         if owner != self._owner:
             self._owner, self._seen_since = owner, now
         left = self._seen_since + timeout_seconds - now

@@ -1,7 +1,8 @@
-"""Settle the pre-active parts whose registration got no response, such as those of fetches and merges.
+"""Activate or delete the pre-active parts whose commit got no response, such as those of fetches and merges.
 
-Under a later session the old request can no longer arrive, so one read of the part's znode decides. An insert's part
-never comes here: it is active until its check (`TableState.show_uncertain_part`).
+When a connection is lost, the replica cannot know whether the coordinator registered the part. Under a later session
+the old request can no longer arrive, so one read of the part's znode decides. An insert's part never comes here: it
+is active until its check (`TableState.show_uncertain_part`).
 """
 
 from __future__ import annotations

@@ -1,1 +1,4 @@
-"""What a part is made of, and the disk it lies on."""
+"""Store, verify, read and merge data parts, the immutable directories that hold a table's rows.
+
+Read `part_store.py` for a part's life cycle, `part_files.py` for its files, and `merged_part.py` for a merge.
+"""

@@ -1,9 +1,13 @@
-"""What a part's content hashes to, as a text beside the part and as the header in the part's znode.
+"""Compute a part's checksums, for its `checksums.txt` and for the header in its znode.
 
-ClickHouse keeps one file a column and hashes that file. Here a column stands for itself: as the file
-`<escaped name>.bin` whose uncompressed content is its column stream, the same bytes that are hashed for
-deduplication. The header then depends on the rows alone, not on the format or layout of the data files.
-Every hash is ClickHouse's 128-bit SipHash as 16 bytes, first half first, each half little endian.
+A replica detects corruption with the file, and checks with the header that its part equals that of other replicas.
+
+ClickHouse hashes the file of each column. Here a column's checksum is listed as `<escaped name>.bin`, but covers its
+column stream: the bytes that deduplication hashes. The header thus depends only on the rows, not on the format or
+layout of the data files. Every hash is ClickHouse's 128-bit SipHash as 16 bytes, first half first, each half little
+endian.
+
+ClickHouse: MergeTreeDataPartChecksum.cpp, ReplicatedMergeTreePartHeader.cpp.
 """
 
 from __future__ import annotations
@@ -24,13 +28,13 @@ _TEXT_LINE = re.compile(r"(column|file|payload) (0|[1-9][0-9]{0,19}) ([0-9a-f]{3
 _HEADER_VERSION = b"part header format version: 1\n"
 _HASH_BYTES = 16
 
-# Up to here bytes are put together, and their hash is kept for a while.
+# Content up to this size is concatenated, and its hash is cached.
 _SMALL_BYTES = 4096
 
 
 @dataclass(frozen=True, slots=True)
 class FileChecksum:
-    """Size in bytes and hash of a file, or of the column stream that stands for one."""
+    """The size in bytes and the hash of a file or a column stream."""
 
     name: str
     size: int
@@ -41,7 +45,7 @@ class FileChecksum:
 
     @classmethod
     def of(cls, name: str, pieces: Iterable[bytes | Piece]) -> FileChecksum:
-        """The checksum of the pieces, put one after the other."""
+        """Return the checksum of the concatenated pieces."""
         size, joined = 0, bytearray()
         left = iter(pieces)
         for piece in left:
@@ -61,11 +65,11 @@ class FileChecksum:
 
 @dataclass(frozen=True, slots=True)
 class PartChecksums:
-    """All checksums of a part.
+    """The content of `checksums.txt`.
 
-    `columns` are the column streams in the order of names, and `files` the uncompressed files beside them.
-    `payloads` are the data files, which are verified but have no part in the header: one for each column, in the
-    order of `columns.txt`, if the part `is_wide`, and otherwise one for all.
+    `columns` are the column streams, sorted by name, and `files` the uncompressed files, such as `count.txt`.
+    `payloads` are the data files, which are verified but are not in the header. A part that `is_wide` has one for
+    each column, in the order of `columns.txt`, and a compact part has one for all.
     """
 
     columns: tuple[FileChecksum, ...]
@@ -74,7 +78,7 @@ class PartChecksums:
     is_wide: bool = False
 
     def to_text(self) -> str:
-        """The content of `checksums.txt`: a version line, then per checksum `<kind> <size> <hex hash> <name>`."""
+        """Write a version line, and then `<kind> <size> <hex hash> <name>` for each checksum."""
         kinds = (("column", self.columns), ("file", self.files), ("payload", self.payloads))
         lines = [f"{kind} {each.size} {each.hash.hex()} {each.name}" for kind, some in kinds for each in some]
         version = _WIDE_VERSION if self.is_wide else _COMPACT_VERSION
@@ -82,7 +86,7 @@ class PartChecksums:
 
     @classmethod
     def parse(cls, text: str) -> PartChecksums:
-        """The checksums of such a text. Raises UnknownFormatVersion and CorruptedData."""
+        """Parse the result of `to_text`. Raises UnknownFormatVersion and CorruptedData."""
         version, *lines = text.split("\n")
         if version not in (_COMPACT_VERSION, _WIDE_VERSION):
             raise UnknownFormatVersion(f"part checksums must begin with {_COMPACT_VERSION!r} or 2, not {version!r}")
@@ -103,7 +107,7 @@ class PartChecksums:
         return checksums
 
     def header(self, columns_text: str) -> PartHeader:
-        """The header of the part whose `columns.txt` is given."""
+        """Return the part's header, given the text of its `columns.txt`."""
         return PartHeader(
             columns_hash=_hash_of_small(columns_text.encode()),
             compressed_files=len(self.columns),
@@ -116,7 +120,7 @@ class PartChecksums:
 
 @dataclass(frozen=True, slots=True)
 class PartHeader:
-    """What a part's znode says about it, field by field as in ClickHouse (`ReplicatedMergeTreePartHeader.cpp`)."""
+    """The summary of a part's checksums that its znode stores. The fields are ClickHouse's."""
 
     columns_hash: bytes
     compressed_files: int
@@ -131,7 +135,7 @@ class PartHeader:
         return self.hash_of_all_files[::-1].hex().upper()
 
     def to_bytes(self) -> bytes:
-        """The data of the part's znode."""
+        """Return the data of the part's znode."""
         return b"".join(
             (
                 _HEADER_VERSION,
@@ -146,7 +150,7 @@ class PartHeader:
 
     @classmethod
     def parse(cls, data: bytes) -> PartHeader:
-        """The header in a part's znode, ours or ClickHouse's. Raises UnknownFormatVersion and CorruptedData."""
+        """Parse a part's znode, written here or by ClickHouse. Raises UnknownFormatVersion and CorruptedData."""
         if not data.startswith(_HEADER_VERSION):
             raise UnknownFormatVersion(f"a part header must begin with {_HEADER_VERSION!r}, not {data[:40]!r}")
         place = len(_HEADER_VERSION) + _HASH_BYTES
@@ -160,11 +164,10 @@ class PartHeader:
 
 
 def compare(ours: PartHeader, theirs: PartHeader) -> None:
-    """Whether two replicas have the same part, as it is asked before a part is committed.
+    """Raise ChecksumDoesntMatch, naming the difference, unless two replicas have the same part.
 
-    Raises ChecksumDoesntMatch, naming what differs, unless columns, numbers of files, uncompressed files and the
-    uncompressed content of the compressed files are the same. How content was compressed does not count
-    (`MergeTreeDataPartChecksum.cpp`, checkEqual).
+    The columns, the numbers of files, the uncompressed files and the uncompressed content of the compressed files
+    must be equal. How the content was compressed does not matter (MergeTreeDataPartChecksum.cpp, `checkEqual`).
     """
     for what, mine, other in (
         ("columns", ours.columns_hash, theirs.columns_hash),
@@ -184,7 +187,7 @@ def compare(ours: PartHeader, theirs: PartHeader) -> None:
 
 
 def hash_of_files(files: Iterable[FileChecksum]) -> bytes:
-    """One hash over many files: in order of their names, each as the length of its name, its name, its hash."""
+    """Hash the files in order of name, each as the length of its name, its name and its hash."""
     named = sorted((file.name.encode(), file.hash) for file in files)
     return _hash_of_small(b"".join(len(name).to_bytes(8, "little") + name + hash for name, hash in named))
 
@@ -195,7 +198,7 @@ def _size(piece: bytes | Piece) -> int:
 
 @lru_cache(maxsize=2048)
 def _hash_of_small(data: bytes) -> bytes:
-    """Kept, as small parts are hashed again and again: when they are made, sent, received, read and merged."""
+    """Hash with a cache, because a small part is hashed whenever it is built, sent, received, read or merged."""
     return _hash_bytes(siphash128(data))
 
 
@@ -220,7 +223,7 @@ def _varuint(number: int) -> bytes:
 
 
 def _read_varuint(data: bytes, place: int) -> tuple[int, int]:
-    """The number that begins at a place, and the place after it."""
+    """Return the VarUInt that begins at the offset `place`, and the offset after it."""
     number = 0
     for shift, byte in enumerate(data[place : place + 9]):
         number |= (byte & 0x7F) << 7 * shift

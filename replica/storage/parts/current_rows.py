@@ -1,6 +1,10 @@
 """Read a part under the table's current schema, whichever ALTERs lie between the two.
 
-Rows that a lightweight DELETE has masked are left out, unless `_row_exists` is among the requested columns.
+Parts are immutable, and a mutation rewrites them only later, or never for ADD COLUMN. A read therefore converts
+types, follows renames and computes the defaults of missing columns. Rows that a lightweight DELETE has masked are
+left out, unless `_row_exists` is among the requested columns.
+
+ClickHouse: IMergeTreeReader.cpp, `fillMissingColumns`, `performRequiredConversions`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""The files that hold a part's rows, in either layout (ClickHouse: MergeTreeDataPartType.h).
+"""Encode and decode the files that hold a part's rows, in the compact or the wide layout.
 
 A compact part has one file for all columns. A wide part has one for each, so that a mutation can keep those that it
-does not change. Such a file is named after the column's position and calls it `value`: RENAME COLUMN keeps the
-bytes, and no column name has to suit the file system. Nothing here verifies a checksum.
+does not change. Such a file is named after the column's position and calls it `value`: RENAME COLUMN keeps the bytes,
+and no column name has to suit the file system. Nothing here verifies a checksum.
+
+ClickHouse: MergeTreeDataPartType.h.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ _VALUE = "value"
 
 @dataclass(frozen=True, slots=True)
 class DataFiles:
-    """`contents` has the bytes of each file, and `names` the part's columns, both in order."""
+    """The data files of one part. `contents` has the bytes of each file, and `names` the columns, both in order."""
 
     codec: PartCodec
     names: tuple[str, ...]

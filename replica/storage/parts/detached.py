@@ -1,7 +1,10 @@
-"""A table's `detached/` folder: parts that an operator can inspect, attach or remove.
+"""Manage a table's `detached/` directory, whose parts an operator can inspect, attach or remove.
 
-A part that was detached on purpose keeps its name; one that was put away has a reason before it, as in
-`ignored_all_1_1_0`, and `_try1` behind it when the name was taken (MergeTreePartInfo.cpp, `DetachedPartInfo`).
+The server moves a suspicious part there instead of deleting it, so that its rows can be recovered. Its name then has
+the reason as a prefix, as in `ignored_all_1_1_0`. A part that an operator detached keeps its name. If a name is
+taken, it gets the suffix `_try1`.
+
+ClickHouse: MergeTreePartInfo.cpp, `DetachedPartInfo`.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ _PREFIXES = tuple(f"{reason}_" for reason in _REASONS.split())
 
 @dataclass(frozen=True, slots=True)
 class DetachedName:
-    """The name of a folder in `detached/`: `part` is None where it names none, `reason` says why it was put away."""
+    """The parsed name of a folder in `detached/`. `part` is None if it names no part, and `reason` is its prefix."""
 
     folder: str
     part: PartName | None
@@ -41,47 +44,47 @@ class DetachedName:
 
 
 class DetachedParts:
-    """Those of one table."""
+    """Lists, reads, adds and removes the detached parts of one table. Each is identified by its folder's name."""
 
     def __init__(self, disk: Disk, table_folder: str) -> None:
         self._disk = disk
         self._folder = f"{table_folder}/{DETACHED}"
 
     async def names(self) -> list[DetachedName]:
-        """All there are, in order of their folders' names."""
+        """Return the names of all folders, sorted."""
         try:
             return [DetachedName.parse(name) for name in await self._disk.list(self._folder)]
         except FileNotFoundError:
             return []
 
     async def files(self, folder: str) -> PartFiles:
-        """The files of one of them, nothing verified. Raises BadDataPartName when it is not there."""
+        """Return a part's files, unverified. Raises BadDataPartName if it does not exist."""
         try:
             return await load_part(self._disk, self._path(folder))
         except (FileNotFoundError, NotADirectoryError):
             raise _not_found(folder) from None
 
     async def size(self, folder: str) -> int:
-        """Bytes of all files of one of them; 0 when it is gone, or no folder of files."""
+        """Return the bytes of a part's files, or 0 if it is gone or is not a folder of files."""
         try:
             return sum(len(content) for _, content in (await load_part(self._disk, self._path(folder))).files)
         except OSError:
             return 0
 
     async def written(self, folder: str) -> float:
-        """Return when one of them was written, in Unix seconds; 0 when it is gone. DETACH writes a new folder."""
+        """Return when a part was written, in Unix seconds, or 0 if it is gone. DETACH writes a new folder."""
         try:
             return await self._disk.modified(self._path(folder))
         except OSError:
             return 0
 
     async def has(self, name: PartName, files: PartFiles) -> bool:
-        """Whether a part of that name and content is there already."""
+        """Return whether a part with this name and these checksums is already detached."""
         path = f"{self._path(str(name))}/{CHECKSUMS_FILE}"
         return await self._disk.exists(path) and await self._disk.read(path) == dict(files.files).get(CHECKSUMS_FILE)
 
     async def take_in(self, folder: str, name: str) -> None:
-        """Move a folder here, under the name or the next free one after it."""
+        """Move a folder into `detached/` durably, as `name`, or with a `_try` suffix if that is taken."""
         await make_durable_folder(self._disk, self._folder)
         await self._disk.rename(folder, await self._free_path(name), fsync=True)
 
@@ -96,7 +99,7 @@ class DetachedParts:
         return await load_part(self._disk, path)
 
     async def set_aside(self, folder: str, reason: str) -> None:
-        """Give one of them a reason why it is not to be attached."""
+        """Prefix a part's name with a reason, so that ATTACH skips it."""
         await self.take_in(self._path(folder), f"{reason}_{folder}")
 
     async def remove(self, folder: str) -> None:

@@ -1,6 +1,6 @@
-"""The real disk: the `Disk` port on the operating system.
+"""Implement the `Disk` port on the operating system's file system. The simulator has a disk of its own.
 
-This is a named adapter: its blocking calls run on a small thread pool of its own. The exceptions are renames and
+Blocking calls run on a small thread pool, so that they do not stall the event loop. The exceptions are renames and
 the folders of small parts, unless they are synced: these usually touch only the page cache, and run on the event
 loop. An operation that has begun completes even if its caller is cancelled.
 """
@@ -30,13 +30,13 @@ T = TypeVar("T")
 
 _THREADS = 4
 
-# Where new content is written before it takes its name; invisible through the port.
+# A file is written in this folder and then renamed, which makes the write atomic. The port hides the folder.
 _SCRATCH = ".writing"
 
 
 @lru_cache(maxsize=4096)
 def path_steps(path: str) -> tuple[str, ...]:
-    """The names along a path of the `Disk` port; none of them for "", the root itself.
+    """Split a path of the `Disk` port into its names. The root is "", and has none.
 
     Raises BadArguments unless the path is relative, `/`-separated, and free of `.`, `..`, empty names and NUL.
     """
@@ -53,19 +53,19 @@ def path_steps(path: str) -> tuple[str, ...]:
 
 
 def check_names(files: Sequence[tuple[str, object]]) -> None:
-    """Raises BadArguments unless each name is one step of a path."""
+    """Raise BadArguments unless each name is a single component of a path."""
     for name, _ in files:
         if len(path_steps(name)) != 1:
             raise BadArguments(f"{name!r} is not a valid file name")
 
 
 class LocalDisk:
-    """Files below `root`, which is created if missing. One process owns a root at a time.
+    """Stores files below `root`, which is created if missing. One process owns a root at a time.
 
-    Follows no symbolic link below the root: a path that meets one is refused (BadArguments). `write` replaces a
-    file in one step, so that a reader sees the old content or the new, a full disk leaves the old one, and
-    another name given by `link` keeps what it had. An `append` that the disk refuses leaves the file as it was.
-    Databases and tables whose names differ only in case are kept apart: see `StoredNames`.
+    A path through a symbolic link below the root is refused with BadArguments. `write` replaces a file atomically: a
+    reader sees the old content or the new, a full disk leaves the old one, and a hard link keeps the old one too. A
+    failed `append` leaves the file as it was. Databases and tables whose names differ only in case are kept apart:
+    see `StoredNames`.
     """
 
     def __init__(self, root: Path) -> None:
@@ -81,7 +81,7 @@ class LocalDisk:
         self._threads = ThreadPool(_THREADS, "disk")
 
     def close(self) -> None:
-        """Finish what has begun and let the threads go."""
+        """Wait for the running operations, and stop the threads."""
         self._threads.close(wait=True)
 
     async def make_folder(self, path: str) -> None:

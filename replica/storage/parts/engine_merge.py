@@ -1,6 +1,8 @@
-"""Combine rows of equal sorting key as the table's engine does, in a temporary table of the SQL engine.
+"""Combine rows with equal sorting keys, as ReplacingMergeTree, SummingMergeTree and the other engines do.
 
-Every function blocks. ClickHouse: MergeTreeDataWriter.cpp, `mergeBlock`; MergeTask.cpp, `MergePartsStep`.
+The rows pass through a temporary table of the SQL engine, so the rules are ClickHouse's own. Every function blocks.
+
+ClickHouse: MergeTreeDataWriter.cpp, `mergeBlock`; MergeTask.cpp, `MergePartsStep`.
 """
 
 from __future__ import annotations
@@ -42,10 +44,10 @@ _ONE_PART_IN_ORDER = (
 def load_parts(
     connection: Connection, table: str, engine: str, parts: Iterable[LeveledRows], schema: TableSchema
 ) -> None:
-    """Insert each part by itself, in order.
+    """Insert the parts into a table of the SQL engine, in order, each as a part of its own.
 
-    The engine's algorithms assume that a part above level 0 is already merged, and `optimize_on_insert` is the way
-    to give an inserted part such a level. Summing ignores levels, and would lose rows that were updated to zero.
+    The engine's algorithms assume that a part above level 0 is already merged, and `optimize_on_insert` is the way to
+    give an inserted part such a level. Summing ignores levels, and would lose rows that were updated to zero.
     """
     for level, rows in parts:
         _insert(connection, table, rows, schema, optimize=level > 0 and not engine.startswith(MergingMode.SUMMING))

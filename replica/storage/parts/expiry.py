@@ -1,6 +1,9 @@
-"""Apply TTL rules to the rows of a part (ClickHouse: TTLTransform.cpp). Pure jobs for `Workers`.
+"""Apply TTL rules to a part: delete expired rows, reset expired columns, or aggregate for TTL GROUP BY.
 
-The time is always an argument: the SQL engine's own TTL would use the wall clock, and replicas would diverge.
+The functions are pure jobs for `Workers`, and the time is always an argument. The SQL engine's own TTL would use the
+wall clock, so replicas that merge at different times would diverge.
+
+ClickHouse: TTLTransform.cpp.
 """
 
 from __future__ import annotations

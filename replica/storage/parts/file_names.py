@@ -1,4 +1,8 @@
-"""Where things lie below a server's root: `data/<database>/<table>/<part>/`, names escaped as ClickHouse does."""
+"""Name the folders of tables and parts below a server's root: `data/<database>/<table>/<part>/`.
+
+Names are escaped as in ClickHouse, so that none can leave its folder. A part that is being written or deleted has a
+`tmp` prefix, by which the next start recognizes and removes it.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from replica.api.errors import BadArguments
 if TYPE_CHECKING:  # it imports asyncio, which `chsim insert --create` does not need
     from replica.storage.runtime.environment import Disk
 
-_LONGEST_STEP = 206  # as in ClickHouse: what is appended to it must fit a file name too
+_LONGEST_STEP = 206  # as in ClickHouse: it leaves room for suffixes within the limit of a file name
 _TO_ESCAPE = re.compile(rb"[^0-9A-Za-z_]")
 
 INSERT_PREFIX = "tmp_insert_"
@@ -27,9 +31,9 @@ EMPTY_PREFIX = "tmp_empty_"
 
 
 def escape_for_file_name(name: str) -> str:
-    """ASCII letters, digits and `_` as they are, every other byte as `%XX` (`escapeForFileName.cpp`).
+    """Escape every byte other than ASCII letters, digits and `_` as `%XX` (escapeForFileName.cpp).
 
-    Whatever the name, the result is one harmless step of a path. Raises BadArguments for an empty name.
+    The result is always a single, harmless component of a path. Raises BadArguments for an empty name.
     """
     if not name:
         raise BadArguments("a file name cannot be empty")
@@ -38,7 +42,7 @@ def escape_for_file_name(name: str) -> str:
 
 @lru_cache(maxsize=1024)
 def table_folder(database: str, table: str) -> str:
-    """The folder of a table's parts. Raises BadArguments for a name that is too long for files (or empty)."""
+    """Return the folder of a table's parts. Raises BadArguments for a name that is empty or too long."""
     steps = [escape_for_file_name(name) for name in (database, table)]
     for name, step in zip((database, table), steps, strict=True):
         if len(step) > _LONGEST_STEP:

@@ -1,7 +1,11 @@
-"""The files of a table's deduplication log, in `deduplication_logs/` of its folder.
+"""Load and save the deduplication log of a non-replicated table, in `deduplication_logs/` of its folder.
+
+Such a table has no znodes, so these files keep its block ids across restarts.
 
 Records are appended. A file is replaced atomically instead if it is new, has a torn tail, or had a failed write, and
 on disks that do not support appending. Torn tails are first copied to `deduplication_logs_torn/`.
+
+ClickHouse: MergeTreeDeduplicationLog.cpp.
 """
 
 from __future__ import annotations

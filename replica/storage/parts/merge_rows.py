@@ -1,7 +1,6 @@
-"""The rows of a merged part.
+"""Merge the rows of parts by their sorting key, in memory, and remove duplicates for OPTIMIZE … DEDUPLICATE.
 
-Equal input gives equal output on every replica: nothing here depends on anything but the rows, their order and the
-sorting key. Source of the rules: ClickHouse's `MergingSortedAlgorithm`, `MergeTask`, `DistinctSortedTransform`.
+ClickHouse: `MergingSortedAlgorithm`, `DistinctSortedTransform`.
 """
 
 from __future__ import annotations
@@ -19,12 +18,11 @@ from replica.protocol.quoting import backquote_if_needed
 def merge_rows(
     tables: Sequence[pa.Table], key: Key, deduplicate: bool = False, deduplicate_by: tuple[str, ...] = ()
 ) -> pa.Table:
-    """The rows of the source parts in the key's order, in the schema that all the tables have.
+    """Return the rows of all `tables`, sorted by the key. The tables have one schema, and are in block order.
 
-    `tables` come in the order of the parts' blocks; of rows with equal keys, those of the earlier part come first, in
-    the order that they have there. `deduplicate` keeps the first of rows that are equal in all columns or, if there
-    are any, in those of `deduplicate_by`, wherever the others stand. Floats of a key's column are equal if the order
-    holds them to be, others only in every bit.
+    The sort is stable: of rows with equal keys, those of the earlier part come first. `deduplicate` keeps the first
+    of rows that are equal in all columns, or in those of `deduplicate_by`, even if they are not adjacent. Floats in a
+    key column are equal if they sort as equal, and other floats only if all their bits are.
     """
     rows = sort_block(pa.concat_tables(tables), key)
     if not deduplicate:
@@ -42,19 +40,19 @@ def _first_of_equal(rows: pa.Table, names: Sequence[str], key: Key) -> pa.Table:
 
 
 def _comparable(column: pa.ChunkedArray, in_key: bool) -> pa.ChunkedArray:
-    """The column as Arrow can group by it."""
+    """Convert a column so that Arrow's `group_by` applies the equality of `merge_rows`."""
     if pa.types.is_nested(column.type):
         return _by_value(column)
     return _by_order(column) if in_key else column
 
 
 def _by_value(column: pa.ChunkedArray) -> pa.ChunkedArray:
-    """One text for all rows that are equal in every bit; NULLs are equal to each other."""
+    """Represent nested values as text, which Arrow can group by. NULLs are equal to each other."""
     return pa.chunked_array([pa.array([repr(value) for value in column.to_pylist()], pa.large_string())])
 
 
 def _by_order(column: pa.ChunkedArray) -> pa.ChunkedArray:
-    """The column with one bit pattern for all values that the order holds to be equal: zeros, and NaNs."""
+    """Normalize the floats that sort as equal but differ in their bits: 0 and -0, and all NaNs."""
     if not pa.types.is_floating(column.type):
         return column
     zero, nan = pa.scalar(0.0, column.type), pa.scalar(float("nan"), column.type)

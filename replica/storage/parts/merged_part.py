@@ -1,4 +1,11 @@
-"""The result of a merge, for replicated and non-replicated tables (ClickHouse: MergeTask.cpp)."""
+"""Build the part that results from a merge, for replicated and non-replicated tables.
+
+Each replica executes a merge by itself, and their checksums must then match. The result therefore depends only on the
+source parts, the table's structure and the `MergeTask`. A large merge that only sorts runs in batches, to bound its
+memory.
+
+ClickHouse: MergeTask.cpp, MergingSortedAlgorithm.cpp, DistinctSortedTransform.cpp.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +36,7 @@ _MAX_SHARES = 16  # the sources share one batch, but tiny shares would make the 
 
 @dataclass(frozen=True, slots=True)
 class MergeTask:
-    """What determines the result, apart from the table's structure and the rows."""
+    """The parameters of one merge. With the table's structure and the rows, they determine its result."""
 
     sources: tuple[PartName, ...]
     deduplicate: bool

@@ -1,7 +1,8 @@
-"""The two file formats of a part's rows: Parquet to keep, Arrow IPC for speed.
+"""Encode and decode a part's rows, as compressed Parquet or as the faster, uncompressed Arrow IPC.
 
-Both write a canonical form: chunks joined, schema metadata dropped, zeros under the NULLs, so that tables with
-equal columns and rows give equal bytes (under one version of pyarrow).
+The model uses these instead of ClickHouse's own column format. Both write a canonical form: chunks joined, schema
+metadata dropped, zeros under the NULLs. Tables with equal columns and rows thus give equal bytes, under one version
+of pyarrow.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _ROWS_PER_GROUP = 1 << 17
 
 @dataclass(frozen=True, slots=True)
 class ParquetCodec:
-    """`data.parquet`: one zstd-compressed file with page checksums, which any Parquet reader opens."""
+    """Writes `data.parquet`: a zstd-compressed file with page checksums, which any Parquet reader opens."""
 
     @property
     def file_name(self) -> str:
@@ -56,7 +57,7 @@ class ParquetCodec:
 
 @dataclass(frozen=True, slots=True)
 class ArrowCodec:
-    """`data.arrow`: an uncompressed Arrow IPC file, about as cheap as a copy."""
+    """Writes `data.arrow`: an uncompressed Arrow IPC file, which costs about as much as a copy."""
 
     @property
     def file_name(self) -> str:
@@ -139,7 +140,7 @@ def _with_schema(rows: pa.Table, schema: pa.Schema) -> pa.Table:
 
 
 def _schema_as_written(file: pq.ParquetFile) -> pa.Schema:
-    """The Arrow schema that the writer keeps in the file: Parquet alone has no timestamps in seconds, for one."""
+    """Return the Arrow schema stored in the file. Parquet's own lacks some types, such as timestamps in seconds."""
     kept = (file.metadata.metadata or {}).get(b"ARROW:schema")
     if kept is None:
         raise ValueError("its Arrow type metadata is missing")

@@ -1,6 +1,9 @@
-"""The next version of a part, while a mutation changes it (ClickHouse: MutateTask.cpp, `MutateSomePartColumnsTask`).
+"""Build the next version of a part during a mutation, rewriting only the columns that change.
 
-A column is decoded when it is first read. One that is never written keeps its file and its checksums.
+A column is decoded when it is first read. In a wide part, one that is never written keeps its file and its checksums,
+so the cost of a mutation depends on the columns that it touches.
+
+ClickHouse: MutateTask.cpp, `MutateSomePartColumnsTask`.
 """
 
 from __future__ import annotations
@@ -36,9 +39,11 @@ from replica.storage.runtime.environment import PartCodec, PartFiles
 
 
 class PartDraft:
-    """`schema` is the table's, with the mask if there is one. The `absent` columns follow their defaults.
+    """A part that a mutation is changing. Read it with `rows`, change it with `write`, and finish it with `image`.
 
-    Verifies the files of `part`, except those of dropped columns. Raises as `unchanged_data` and `check_rewritable`.
+    `schema` is the table's, with the mask if there is one. The `absent` columns follow their defaults. The
+    constructor verifies the files of `part`, except those of dropped columns, and raises as `unchanged_data` and
+    `check_rewritable`.
     """
 
     def __init__(self, part: StoredPart, source: PartFiles, structure: TableStructure, codec: PartCodec) -> None:

@@ -1,9 +1,15 @@
-"""A part as files: made from rows, read back with every checksum verified, put on a disk and taken from it.
+"""Build a part's files from rows, verify and decode them, and write them to or load them from a disk.
 
-The files of a part, in this order: the data files (`data_files.py`), `columns.txt` and `count.txt` (as in a
-part of ClickHouse), `checksums.txt` (`replica.storage.parts.checksums`). A part of an altered table also has
-`metadata_version.txt` and `column_ids.json`, one with data that will expire has `ttl.txt`, and one
-with a UUID has `uuid.txt`.
+Files are checked against their checksums before they are decoded, so corruption is an error and never a wrong result.
+A part has, in this order:
+
+- its data files (`data_files.py`);
+- `columns.txt` and `count.txt`, as in ClickHouse;
+- `metadata_version.txt` and `column_ids.json`, if the table has been altered;
+- `ttl.txt`, if it has data that will expire, and `uuid.txt`, if it has a UUID;
+- `checksums.txt` (`checksums.py`).
+
+ClickHouse: IMergeTreeDataPart.cpp.
 """
 
 from __future__ import annotations
@@ -49,7 +55,7 @@ _SMALL_PART_BYTES = 32 * 1024
 _SMALL_PART_ROWS = 4096
 _DEFAULT_SETTINGS = MergeTreeSettings()
 
-# Every file that a part may have apart from those of single columns, and its place among them.
+# The files that a part may have, apart from those of single columns, with their positions in its order.
 _KNOWN_FILES = {
     ParquetCodec().file_name: 0,
     ArrowCodec().file_name: 0,
@@ -65,7 +71,7 @@ _KNOWN_FILES = {
 
 @dataclass(frozen=True, slots=True)
 class PartImage:
-    """A part that was just made: its files, and the header for its znode.
+    """A part in memory: its files, and the header for its znode.
 
     `kept` pairs the name of each column file that a mutation left unchanged with its name in the source part.
     """
@@ -111,8 +117,10 @@ def is_small(part: PartFiles) -> bool:
 
 
 def _kept_for_small_parts(function: Callable[Concatenate[PartFiles, P], T]) -> Callable[Concatenate[PartFiles, P], T]:
-    """What follows from the bytes alone is kept for the last small parts: each is read when it is sent, received,
-    checked, merged and queried. Errors are not kept."""
+    """Cache a pure function of a part's bytes, for the most recent small parts. Errors are not cached.
+
+    A part is read whenever it is sent, received, checked, merged or queried.
+    """
     kept = lru_cache(maxsize=256)(function)
 
     @wraps(function)
@@ -129,7 +137,7 @@ def build_part(
     ttl: tuple[TtlRange, ...] = (),
     settings: MergeTreeSettings = _DEFAULT_SETTINGS,
 ) -> PartImage:
-    """The part with these rows, in this order: a pure job for `Workers`. `settings` choose its layout.
+    """Build a part from the rows, in their order. `settings` choose its layout. A pure job for `Workers`.
 
     Raises as `column_checksums`.
     """
@@ -172,10 +180,10 @@ def assembled_part(
 
 @_kept_for_small_parts
 def read_part(part: PartFiles, codec: PartCodec) -> pa.Table:
-    """The rows of a part: a pure job for `Workers`.
+    """Verify a part and return its rows. A pure job for `Workers`.
 
-    Raises CorruptedData or ChecksumDoesntMatch, naming the file, unless the part has exactly its files and
-    each of them is what `build_part` wrote.
+    Raises CorruptedData or ChecksumDoesntMatch, naming the file, unless the part has exactly its files and each of
+    them is what `build_part` wrote.
     """
     data = checked_data(part, codec)
     stored, schema = part_checksums(part), part_schema(part)
@@ -207,7 +215,7 @@ def claimed_rows(part: PartFiles) -> int:
 
 
 def verified_part(part: PartFiles, codec: PartCodec) -> PartImage:
-    """The files of a part that came from outside, after every check of `read_part`: a pure job for `Workers`."""
+    """Run every check of `read_part` on a part that was fetched or loaded. A pure job for `Workers`."""
     if claimed_rows(part) > BATCH_ROWS:
         columns = _batched_checksums(checked_data(part, codec), claimed_rows(part), part_schema(part))
         _verify(part_checksums(part).columns, columns)
@@ -218,10 +226,10 @@ def verified_part(part: PartFiles, codec: PartCodec) -> PartImage:
 
 @_kept_for_small_parts
 def checked_header(part: PartFiles, codec: PartCodec) -> PartHeader:
-    """The header of files that are as `checksums.txt` says, without a look at the rows: a pure job for `Workers`.
+    """Compare the files with `checksums.txt` without decoding rows, and return the header. A pure job for `Workers`.
 
-    Raises CorruptedData or ChecksumDoesntMatch. Whether `checksums.txt` itself is as it was, only the header tells,
-    and of the sizes in it `unchanged_data`.
+    Raises CorruptedData or ChecksumDoesntMatch. To verify `checksums.txt` itself, compare the header with a known
+    one, or use `unchanged_data`, which also covers the sizes in it.
     """
     checked_data(part, codec)
     return part_header(part)
@@ -279,9 +287,9 @@ def part_checksums(part: PartFiles) -> PartChecksums:
 
 @_kept_for_small_parts
 def part_header(part: PartFiles) -> PartHeader:
-    """The header by the part's own `checksums.txt` and `columns.txt`, without a look at the rows.
+    """Compute the header from the part's `checksums.txt` and `columns.txt`, without verifying other files.
 
-    Raises CorruptedData when they are missing or broken.
+    Raises CorruptedData if either is missing or invalid.
     """
     contents = dict(part.files)
     return _stored_checksums(contents).header(_stored_text(contents, COLUMNS_FILE))
@@ -309,7 +317,7 @@ def _version_files(schema: TableSchema) -> list[tuple[str, bytes]]:
 
 
 def part_columns_text(schema: TableSchema) -> str:
-    """The content of `columns.txt`: names and types, without defaults (`NamesAndTypes.cpp`)."""
+    """Return the content of `columns.txt`: names and types, without defaults (NamesAndTypes.cpp)."""
     lines = [f"{backquote(column.name)} {column.type.text}" for column in schema.stored.columns]
     return "".join(f"{line}\n" for line in ("columns format version: 1", f"{len(lines)} columns:", *lines))
 
@@ -330,7 +338,7 @@ async def write_part(disk: Disk, folder: str, part: PartFiles, fsync: bool, link
 
 
 async def load_part(disk: Disk, folder: str) -> PartFiles:
-    """All files in a part's folder, in the order of a part, nothing verified. FileNotFoundError without a folder."""
+    """Read all files of a part's folder, in a part's order and unverified. Raises FileNotFoundError."""
     return in_part_order(await disk.read_folder(folder))
 
 

@@ -1,8 +1,15 @@
-"""The parts that one table has on this server: their folders, and which of them count.
+"""Track the parts of one table on this server, and move each through its life cycle on the disk.
 
-Part states are ClickHouse's (MergeTreeDataPartState.h). A *pre-active* part has its final name and is served to
-fetches, but no SELECT sees it until its commit has ended; an *active* part counts; an *outdated* one is covered by
-an active part and waits to be deleted. Which parts exist is on the disk; the states are derived and in memory.
+A part is written under a temporary name and then renamed, so a crash never leaves half a part under a real name. It
+then has one of these states:
+
+- *Pre-active*: it is served to fetches, but no SELECT sees it until its commit has succeeded.
+- *Active*: queries read it.
+- *Outdated*: an active part covers it, or it was dropped, and it waits to be deleted.
+
+The disk records only which parts exist. The states are in memory, and `load` derives them from the parts' names.
+
+ClickHouse: MergeTreeData.cpp, MergeTreeDataPartState.h.
 """
 
 from __future__ import annotations
@@ -55,10 +62,10 @@ class PartState(StrEnum):
 
 @dataclass(slots=True)
 class StoredPart:
-    """A part under its final name on the disk.
+    """A part under its final name on the disk, with its state.
 
-    `checksums` is its `checksums.txt` when that was verified. `remove_time` is when it became outdated. One that was
-    `dropped` never counts again, whatever becomes of others.
+    `checksums` is the content of its `checksums.txt` when that was verified, and `remove_time` is when it became
+    outdated. A `dropped` part stays outdated although no part covers it.
     """
 
     name: PartName
@@ -80,7 +87,7 @@ class StoredPart:
 
 @dataclass(frozen=True, slots=True)
 class TemporaryPart:
-    """A part that is written, and durable if asked, but has no name yet."""
+    """A part that is written, and synced if the table requires it, but still has a temporary name."""
 
     folder: str
     image: PartImage
@@ -101,7 +108,7 @@ class _Sizes(Mapping[PartName, int]):
 
 
 class PartStore:
-    """The parts below one folder of the disk."""
+    """The parts in one table's folder. A new part passes through `write_temporary`, `publish` and `activate`."""
 
     def __init__(self, disk: Disk, codec: PartCodec, folder: str, *, fsync: bool) -> None:
         self._disk = disk
@@ -126,13 +133,13 @@ class PartStore:
     def fsync(self, fsync: bool) -> None:
         self._fsync = fsync
 
-    # --- what is there ---------------------------------------------------------------------------------------
+    # --- lookups ---------------------------------------------------------------------------------------------
 
     def get(self, name: PartName) -> StoredPart | None:
         return self._parts.get(name)
 
     def parts(self) -> list[StoredPart]:
-        """All parts in every state, in order of name."""
+        """Return the parts in every state, in order of name."""
         return [self._parts[name] for name in self._names]
 
     def __reversed__(self) -> Iterator[StoredPart]:
@@ -146,7 +153,7 @@ class PartStore:
         return [self._parts[name] for name in self._names[start:end] if blocks.contains(name)]
 
     def bytes_on_disk(self) -> Mapping[PartName, int]:
-        """The size of every part in every state, always as it is now."""
+        """Return a live view of the sizes of the parts in every state."""
         return _Sizes(self._parts)
 
     def __getitem__(self, name: PartName) -> StoredPart:
@@ -163,21 +170,21 @@ class PartStore:
         return len(self._active)
 
     def most_active_parts(self) -> tuple[int, str]:
-        """How many active parts the partition with the most of them has, and its id; (0, "") without parts."""
+        """Return the highest number of active parts in one partition, and its id; (0, "") without parts."""
         return self._active.largest_partition()
 
     def active_containing(self, name: PartName) -> StoredPart | None:
-        """The active part that is, or covers, the named one."""
+        """Return the active part that is, or covers, the named one."""
         containing = self._active.containing(name)
         return None if containing is None else self._parts[containing]
 
     def pre_active(self, name: PartName) -> StoredPart | None:
-        """The part of that very name, if its commit is not decided yet."""
+        """Return the part with exactly this name, if its commit is not decided yet."""
         part = self._parts.get(name)
         return part if part is not None and part.state is PartState.PRE_ACTIVE else None
 
     async def files(self, name: PartName) -> PartFiles:
-        """The files of a part in any state. Raises NoSuchDataPart."""
+        """Read the files of a part in any state. Raises NoSuchDataPart."""
         try:
             if name in self._parts:
                 return await load_part(self._disk, self._path(name))
@@ -186,10 +193,10 @@ class PartStore:
         raise NoSuchDataPart(f"Part {name} is not on the disk of this server (folder {self._folder})")
 
     def decode(self, files: PartFiles) -> pa.Table:
-        """The rows in a part's files, verified: a pure job. Raises CorruptedData when the disk has rotted."""
+        """Verify a part's files and return its rows: a pure job. Raises CorruptedData."""
         return read_part(files, self._codec)
 
-    # --- how a part comes ------------------------------------------------------------------------------------
+    # --- adding parts ----------------------------------------------------------------------------------------
 
     async def write_temporary(self, prefix: str, image: PartImage, source: StoredPart | None = None) -> TemporaryPart:
         """Write a part under a temporary name that begins with `prefix`, as `tmp_insert_`.
@@ -208,10 +215,10 @@ class PartStore:
         return temporary
 
     async def publish(self, temporary: TemporaryPart, name: PartName, now: float) -> StoredPart:
-        """Give it its final name, pre-active.
+        """Rename a temporary part to its final name, and return it as pre-active.
 
-        Raises DuplicateDataPart if a part of that name is there, and LogicalError if it intersects an active part:
-        with both on the disk, the table could not be loaded (MergeTreeData::renameTempPartAndReplaceImpl).
+        Raises DuplicateDataPart if a part of that name exists, and LogicalError if it intersects an active part: with
+        both on the disk, the table could not be loaded (MergeTreeData::renameTempPartAndReplaceImpl).
         """
         if name in self._parts:
             raise DuplicateDataPart(f"Part {name} already exists in {self._folder}")
@@ -226,28 +233,28 @@ class PartStore:
         return part
 
     def activate(self, part: StoredPart, now: float) -> None:
-        """Let a pre-active part count; the active parts that it covers become outdated."""
+        """Make a pre-active part active, and the parts that it covers outdated. If it is covered, it is outdated."""
         covered = [self._parts[name] for name in self._active.covered_by(part.name)]
         part.state = PartState.ACTIVE if self._active.add(part.name) else PartState.OUTDATED
         for each in covered if part.state is PartState.ACTIVE else [part]:
             each.state = PartState.OUTDATED
             each.remove_time = now
 
-    # --- how a part goes -------------------------------------------------------------------------------------
+    # --- removing parts --------------------------------------------------------------------------------------
 
     async def withdraw(self, part: StoredPart, image: PartImage, folder: str = "") -> TemporaryPart:
-        """Take the final name of a pre-active part away again; `folder` is where it is to lie then."""
+        """Undo `publish`: move a pre-active part to `folder`, or to a new temporary one."""
         folder = folder or f"{self._folder}/tmp_withdrawn_{next(self._temporary_numbers)}"
         await self._disk.rename(self._path(part.name), folder)
         self._forget(part)
         return TemporaryPart(folder, image)
 
     async def discard(self, temporary: TemporaryPart) -> None:
-        """Remove a part that got no name."""
+        """Delete a temporary part."""
         await self._disk.remove(temporary.folder)
 
     def drop(self, drop_range: PartName) -> None:
-        """Let what the range contains count no more, though nothing covers it, until `delete_dropped`.
+        """Mark the parts in the range as dropped, which hides them from queries. `delete_dropped` deletes them.
 
         A pre-active part in the range is unchanged: its writer will find that it was not committed.
         """
@@ -258,14 +265,14 @@ class PartStore:
                 self._active.remove(part.name)
 
     def take_back(self, drop_range: PartName, now: float) -> None:
-        """Let what was dropped in the range, and could not be deleted, count as before."""
+        """Undo `drop` for the parts in the range that could not be deleted."""
         dropped = [part for part in self.parts_inside(drop_range) if part.dropped]
         for part in _coverers_first(dropped):
             part.dropped = False
             self.activate(part, now)
 
     def outdated_before(self, time: float) -> list[StoredPart]:
-        """The parts that have been outdated since that time or longer, in order of name, but not what was dropped."""
+        """Return the parts that became outdated at `time` or earlier, in order of name, except dropped ones."""
         outdated = [part for part in self.parts() if part.state is PartState.OUTDATED and not part.dropped]
         return [part for part in outdated if part.remove_time <= time]
 
@@ -320,9 +327,9 @@ class PartStore:
             await self.detached.take_in(copy.folder, str(part.name))
 
     async def copy(self, source: PartStore, part: StoredPart) -> TemporaryPart:
-        """A part of a table of this server once more, as hard links under a temporary name here.
+        """Hard-link a part of any table of this server into a temporary part of this one.
 
-        Raises NoSuchDataPart when it is deleted meanwhile.
+        Raises NoSuchDataPart if it is deleted meanwhile.
         """
         folder = f"{self._folder}/{CLONE_PREFIX}{next(self._temporary_numbers)}"
         await self._disk.make_folder(folder)
@@ -368,9 +375,9 @@ class PartStore:
         self._earlier, self._is_renamed = earlier._parts, is_renamed
 
     async def load(self, now: float) -> None:
-        """Find the parts on the disk after a start; what is broken goes to `detached/`, what is temporary goes.
+        """Load the parts on the disk at a start. Broken ones move to `detached/`, and temporary ones are deleted.
 
-        Every sound part is active afterwards, or outdated when another covers it.
+        Every intact part is active afterwards, or outdated if another covers it.
         """
         await make_durable_folder(self._disk, self._folder)
         loaded = []

@@ -1,6 +1,9 @@
-"""Choose the rows that ReplacingMergeTree keeps, without the SQL engine (`ReplacingSortedAlgorithm.cpp`).
+"""Choose the rows that ReplacingMergeTree keeps, without the SQL engine.
 
-This is a fast path for the usual types. A temporary table in the engine takes ten times as long for a small block.
+This is a fast path of `engine_merge.py` for the usual types. A temporary table in the engine takes ten times as long
+for a small block.
+
+ClickHouse: ReplacingSortedAlgorithm.cpp.
 """
 
 from __future__ import annotations

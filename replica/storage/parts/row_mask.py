@@ -1,6 +1,9 @@
-"""The mask that a lightweight DELETE leaves in a part: one more stored column, which is 0 for a deleted row.
+"""Add and apply the mask of a lightweight DELETE: the stored column `_row_exists`, which is 0 for a deleted row.
 
-ClickHouse: MergeTreeVirtualColumns.cpp, `RowExistsColumn`. A column of the table with that name is not a mask.
+In a wide part, the DELETE thus writes one column instead of all. Reads skip the masked rows, and the next merge
+removes them. If the table declares a column of that name, it is not a mask.
+
+ClickHouse: MergeTreeVirtualColumns.cpp, `RowExistsColumn`.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A name is stored as it is, unless its folder has one that differs only in case. 
 `T` beside `t` is stored as `%54`. `escape_for_file_name` escapes no letter, so a stored name is unambiguous, and
 folders that were written by any release or on any file system are read without renaming them.
 
-This is a part of the adapter `LocalDisk`.
+`LocalDisk` applies this to every path, so code above the `Disk` port never sees a stored name.
 """
 
 from __future__ import annotations

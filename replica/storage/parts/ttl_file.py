@@ -1,6 +1,8 @@
-"""`ttl.txt`: when the data of a part expire, so that merges can be selected without reading rows.
+"""Write and parse `ttl.txt`, which records when a part's data expire.
 
-ClickHouse: MergeTreeDataPartTTLInfo.cpp. A part in which nothing is left to expire has no such file.
+With it, TTL merges are selected without reading rows. A part in which nothing is left to expire has no such file.
+
+ClickHouse: MergeTreeDataPartTTLInfo.cpp.
 """
 
 from __future__ import annotations
@@ -26,11 +28,12 @@ class TtlRange:
 
 
 def ttl_files(ranges: tuple[TtlRange, ...]) -> list[tuple[str, bytes]]:
+    """Return the name and content of `ttl.txt`, or nothing if there are no ranges."""
     return [(TTL_FILE, json.dumps([asdict(each) for each in ranges]).encode())] if ranges else []
 
 
 def stored_ttl(part: PartFiles) -> tuple[TtlRange, ...]:
-    """Raises CorruptedData."""
+    """Return the ranges in the part's `ttl.txt`, or none if it has no such file. Raises CorruptedData."""
     try:
         listed = json.loads(dict(part.files).get(TTL_FILE, "[]"))
         return tuple(TtlRange(TtlKind(r["kind"]), str(r["name"]), int(r["min"]), int(r["max"])) for r in listed)

@@ -1,4 +1,4 @@
-"""JSON objects stored with a format version and a checksum.
+"""Encode and decode JSON files with a format version and a checksum, so that damaged or newer ones are refused.
 
 Both keys are optional on reading: a file without `format_version` has version 1, and one without `checksum` is not
 verified. The checksum covers the values, not their spelling, so reformatting a file keeps it valid. Callers must
