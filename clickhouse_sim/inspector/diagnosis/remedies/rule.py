@@ -51,14 +51,14 @@ class Review(NamedTuple):
 
 
 class Rule:
-    """The reviews are a pure function of the snapshot and the steps."""
+    """Decides whether the steps of a remedy are safe. A review is a pure function of the snapshot and the steps."""
 
     def __init__(self, inventory: Inventory) -> None:
         self.inventory = inventory
         self._reviews: dict[tuple[tuple[Step, ...], str], Review] = {}
 
     def review(self, steps: Sequence[Step], path: str = "") -> Review:
-        """`path` decides between replicas of one name in several shards."""
+        """Return what the steps can cost. `path` selects the table if several shards have a replica of one name."""
         if (key := (tuple(steps), path)) not in self._reviews:
             self._reviews[key] = self._review(*key)
         return self._reviews[key]
@@ -67,6 +67,7 @@ class Rule:
         tables: dict[str, _TableReview] = {}
         losses = []
         for step in steps:
+            # Renaming a detached part changes no answer, but it decides what a later restore attaches.
             if step.effect in (Effect.NONE, Effect.DECIDES) and step.type is not Type.RENAME_DETACHED:
                 continue
             holdings = self._subjects(step, path)
@@ -134,13 +135,15 @@ class _TableReview:
         self._stopped: set[Holding] = set()
         self._reloaded: set[Holding] = set()
         self._killed: set[str] = set()
-        self._freed: set[tuple[Holding, str]] = set()
+        self._freed: set[tuple[Holding, str]] = set()  # names in detached/ that a later restore will not attach
         self._doubts: list[str] = []
         self._earlier: list[str] = []  # the losses that dropping the znodes afterwards does not undo
 
     def apply(self, step: Step, holding: Holding) -> None:
         if step.type is Type.KILL_MUTATION:
             self._killed.add(f"mutation {step.name}")
+        if step.type is Type.RENAME_DETACHED:
+            self._freed.add((holding, step.name))
         if step.effect in _RELEASING:
             self._release(step.effect, holding)
         elif step.effect is Effect.DROPS and holding.replica and holding.replica.report:
@@ -151,8 +154,6 @@ class _TableReview:
         elif step.effect in _NEEDS_PARTS and not holding.is_listed:
             self._doubts.append(f"Not all parts on {holding.label} were read")
         match step.effect:
-            case Effect.NONE:
-                self._freed.add((holding, step.name))
             case Effect.STOPS:
                 self._stopped.add(holding)
             case Effect.RELOADS if holding.is_taken:
