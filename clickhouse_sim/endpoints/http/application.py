@@ -6,9 +6,9 @@ import asyncio
 import socket
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
-from typing import cast
+from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 from aiohttp import web
@@ -20,12 +20,13 @@ from clickhouse_sim.endpoints.http.errors import error_response, proxy_response
 from clickhouse_sim.endpoints.http.parameters import MAX_FORM_BYTES, Parameters
 from clickhouse_sim.endpoints.http.protocol import KEEP_ALIVE_SECONDS, HttpProtocol
 from clickhouse_sim.endpoints.http.query import HttpQuery
-from clickhouse_sim.endpoints.http.replicas_status import replicas_status
 from clickhouse_sim.endpoints.http.sessions import NamedSessions
 from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.sql.servers import Member, Servers
 from replica.api.errors import AccessDenied, ClickHouseError, as_clickhouse_error, error_class
 from replica.api.fault_points import ConnectionDropped, ProxyError
 from replica.protocol.configured import DEFAULT_USER
+from replica.protocol.quoting import backquote_if_needed
 
 _OK = "Ok.\n"
 _SPARE_THREADS = 16  # to refuse and cancel queries while the limit is reached
@@ -33,6 +34,10 @@ _SHUTDOWN_SECONDS = 1.0
 _PROBE_SECONDS = 0.5  # a quicker response reaches a half-closed connection in one piece
 
 Balance = Callable[[object], Awaitable[Service]]
+
+_MIN_RELATIVE_DELAY_TO_MEASURE = 120
+_MIN_RELATIVE_DELAY_TO_CLOSE = 300
+_COLUMNS = ["database", "table", "zookeeper_path", "is_readonly", "absolute_delay"]
 
 
 async def serve(
@@ -169,3 +174,33 @@ async def _watch_client(request: web.Request, query: HttpQuery) -> None:
         await asyncio.sleep(_PROBE_SECONDS)
         if was_reading:
             protocol.probe(request)
+
+
+# --- /replicas_status ----------------------------------------------------------------------------------------
+
+
+def replicas_status(servers: Servers) -> tuple[bool, str]:
+    """Return whether every table is close to its most current replica, and one line per table. Blocks."""
+    own, peers = _tables(servers, servers.local()), []
+    if lagging := [table for table in own if table["absolute_delay"] >= _MIN_RELATIVE_DELAY_TO_MEASURE]:
+        for member in servers.members():
+            with suppress(ClickHouseError):  # a server that is down is not more current
+                peers += [table for table in _tables(servers, member) if not table["is_readonly"]]
+    healthy, report = True, ""
+    for table in own:
+        report += f"{backquote_if_needed(table['database'])}.{backquote_if_needed(table['table'])}:\t"
+        if table["is_readonly"]:
+            report += "is readonly. \n"
+            continue
+        delays = [peer["absolute_delay"] for peer in peers if peer["zookeeper_path"] == table["zookeeper_path"]]
+        absolute = table["absolute_delay"]
+        relative = absolute - min([absolute, *delays]) if table in lagging else 0
+        healthy = healthy and relative < _MIN_RELATIVE_DELAY_TO_CLOSE
+        report += f"Absolute delay: {absolute}. Relative delay: {relative}.\n"
+    return healthy, report
+
+
+def _tables(servers: Servers, member: Member) -> list[dict[str, Any]]:
+    with servers.connect(member) as replica:
+        rows = replica.scan("system", "replicas", _COLUMNS).to_pylist()
+    return [{n: v.decode(errors="replace") if isinstance(v, bytes) else v for n, v in row.items()} for row in rows]

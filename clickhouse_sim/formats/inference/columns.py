@@ -7,8 +7,9 @@ reading the file with the inferred columns.
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import zip_longest
@@ -16,19 +17,23 @@ from pathlib import Path
 from typing import BinaryIO
 
 from clickhouse_sim.formats.batch import Warn
-from clickhouse_sim.formats.column_names import Target, named_columns, positional_name
+from clickhouse_sim.formats.column_names import Target, named_columns, positional_name, quoted_list
 from clickhouse_sim.formats.columnar import opened_columnar
 from clickhouse_sim.formats.delimited import Lines, delimited_batches
 from clickhouse_sim.formats.files import format_of, opened
 from clickhouse_sim.formats.inference.arrow_types import ArrowType
 from clickhouse_sim.formats.inference.header import header_names
-from clickhouse_sim.formats.inference.reasons import string_notes
 from clickhouse_sim.formats.inference.row_patterns import line_pattern, object_pattern
 from clickhouse_sim.formats.inference.shapes import novel_rows
-from clickhouse_sim.formats.inference.text_types import InferredType, JsonNumber
+from clickhouse_sim.formats.inference.text_types import InferredType, JsonNumber, field_types
 from clickhouse_sim.formats.json_rows import json_records
 from clickhouse_sim.formats.reading import AmbiguousText, Reading
-from clickhouse_sim.formats.separators import has_comma_signs, with_decimal_point
+from clickhouse_sim.formats.separators import (
+    DECIMAL_MARK_OPTIONS,
+    SEPARATOR_ADVICE,
+    has_comma_signs,
+    with_decimal_point,
+)
 from replica.api.errors import BadArguments, CannotParseText, DuplicateColumn
 from replica.protocol.quoting import abbreviated
 from replica.schema import Column, TableSchema, parse_type
@@ -38,6 +43,10 @@ _MAX_JSON_KEYS = 1000  # bounds memory when the keys are data, such as ids
 _DECODER = json.JSONDecoder(
     object_pairs_hook=tuple, parse_int=JsonNumber, parse_float=JsonNumber, parse_constant=JsonNumber, strict=False
 )
+
+_CHOOSE = "first create the table with chsim sql."
+_DATE = r"\d\d?([-/. ])(\d\d?|[A-Za-z]{3,9})\1\d\d(\d\d)?([ T].*)?"
+_SEPARATED = r"\W*(\d[\d.'\s]*,\d[\d,.]*|[1-9]\d{0,2}([.'\s]\d{3})+)\W*"
 
 
 def infer_schema(path: Path, reading: Reading, warn: Warn) -> TableSchema:
@@ -210,3 +219,44 @@ def _type_names(columns: Mapping[str, InferredType], warn: Warn, *, is_json: boo
 
 def _schema(types: Mapping[str, str]) -> TableSchema:
     return TableSchema(tuple(Column(name, parse_type(type_name)) for name, type_name in types.items()))
+
+
+# --- why a column is a String --------------------------------------------------------------------------------
+
+
+def string_notes(misfits: Mapping[str, str], *, is_json: bool) -> Iterator[str]:
+    """Yield the notes, given the value that forced String on each column."""
+    by_cause: defaultdict[str, list[str]] = defaultdict(list)
+    for name, text in misfits.items():
+        by_cause[_json_cause(text) if is_json else _field_cause(text)].append(name)
+    for cause, names in by_cause.items():
+        values = list(dict.fromkeys(abbreviated(misfits[name], 40) for name in names))
+        yield f"Chose String for {named_columns(names)}, because of {quoted_list(values)}. {cause}"
+
+
+def _field_cause(text: str) -> str:
+    if not field_types(text) and not re.search(r"[1-9]|^\W*0", text):
+        return f"If that is a missing value, use --null {text!r}."
+    if re.fullmatch(r"-?[1-9]\d{0,2}\.\d{3}", text):
+        return f"The point may separate thousands. {DECIMAL_MARK_OPTIONS}"
+    if re.fullmatch(r"-?[\d.]+,\d+|-?\d{1,3}(\.\d{3}){2,}", text):
+        return f"If commas separate decimals, use --decimal-mark comma. Otherwise: {SEPARATOR_ADVICE}"
+    if re.fullmatch(r"-?\d{1,15}\.\d\d?0", text) and field_types(text):
+        return "Others have fewer decimals, as with versions 3.9 and 3.10. For numbers, use --decimal-mark point."
+    return _cause(text)
+
+
+def _json_cause(text: str) -> str:
+    if not isinstance(text, JsonNumber) and re.fullmatch(r"-?\d+(\.\d+)?", text):
+        return f"A number in quotes is a JSON string. To store numbers, remove the quotes, or {_CHOOSE}"
+    return _cause(text)
+
+
+def _cause(text: str) -> str:
+    if re.fullmatch(_DATE, text):
+        return "Dates must start with the year, because other forms can be ambiguous. Write them as YYYY-MM-DD."
+    if re.fullmatch(_SEPARATED, text):
+        return f"A comma or point may separate decimals or thousands. {SEPARATOR_ADVICE}"
+    if re.fullmatch(r"-?(?!0\d)[\d.]{17,}", text):
+        return f"A Float64 would lose digits. For a Decimal or Int128, {_CHOOSE}"
+    return f"No other inferred type fits every value. To choose one, {_CHOOSE}"

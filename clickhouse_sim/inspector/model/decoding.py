@@ -7,9 +7,8 @@ from collections.abc import Callable, Iterator
 from typing import TypeVar
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_entry, decode_part
-from clickhouse_sim.inspector.model.other_keepers import mark_other_keepers
 from clickhouse_sim.inspector.model.servers import attach_servers
-from clickhouse_sim.inspector.model.table import Lock, Mutation, Quorum, Replica, Table
+from clickhouse_sim.inspector.model.table import Lock, Mutation, Quorum, Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import name_in_host
 from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Node, Snapshot, name_of, parent_of
 from replica.api.errors import ClickHouseError
@@ -21,6 +20,8 @@ from replica.replication.quorum.status import QuorumStatus
 T = TypeVar("T")
 
 _NEWER_MUTATION_FIELDS = re.compile(rb"(\nalter version: -?[0-9]+)\n.*", re.DOTALL)
+
+_NOTICING_SECONDS = 120  # four times the default session timeout
 
 
 def decode_tables(snapshot: Snapshot) -> list[Table]:
@@ -179,3 +180,30 @@ def _lock(path: str, node: Node) -> Lock | None:
         return None  # old ClickHouse releases leave an empty persistent znode for each abandoned number
     partition = name_of(parent_of(path))
     return Lock(path, partition, sequence_number(path), node.stat.ephemeral_owner, node.stat.ctime / 1000)
+
+
+# --- servers that use another Keeper -------------------------------------------------------------------------
+
+
+def mark_other_keepers(tables: list[Table]) -> None:
+    """Set `Replica.has_other_keeper`."""
+    suspects = [
+        (table, replica, replica.server)
+        for table in tables
+        for replica in table.replicas
+        if replica.server and replica.is_active is False and not replica.server.status["is_readonly"]
+        if not table.snapshot.is_unsettled(table.path, replica.name)
+    ]
+    servers = {state.server for table, replica, state in suspects if _has_gone_on(table, replica, state)}
+    for _, replica, state in suspects:
+        replica.has_other_keeper = state.server in servers
+
+
+def _has_gone_on(table: Table, replica: Replica, state: ServerState) -> bool:
+    """A replica registers each part before it becomes active, and copies each log entry at once."""
+    if not replica.is_complete or "" in table.changed(replica):
+        return False
+    if any(row["rows"] and part not in replica.registered for part, row in state.active_parts.items()):
+        return True
+    is_behind = any(table.age(entry.time) > _NOTICING_SECONDS for entry in replica.uncopied)
+    return is_behind and state.parts is not None and not state.status["is_session_expired"]

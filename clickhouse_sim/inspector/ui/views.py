@@ -13,6 +13,7 @@ from clickhouse_sim.inspector.diagnosis.remedies.cautions import caution
 from clickhouse_sim.inspector.diagnosis.waits.explanations import Question, explain, sentence
 from clickhouse_sim.inspector.diagnosis.waits.waits import Waits
 from clickhouse_sim.inspector.model.entries import DecodedEntry
+from clickhouse_sim.inspector.model.shards import sharded_tables
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, Snapshot, child_of
@@ -20,7 +21,6 @@ from clickhouse_sim.inspector.ui.ddl_views import ddl_logs, ddl_summary
 from clickhouse_sim.inspector.ui.harm import Harm, Wait, cause_group, cause_groups, harms, pending
 from clickhouse_sim.inspector.ui.lists import ROWS, matcher, paged
 from clickhouse_sim.inspector.ui.remedies import with_choices
-from clickhouse_sim.inspector.ui.shard_views import shard_lists
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import abbreviated
@@ -30,6 +30,8 @@ _PARTITIONS = 24
 _CHILDREN = 1000
 _WITHOUT_ZNODES = ("znodes-missing", "replica-not-found")
 _ACROSS_TABLES = ("definitions-differ", "table-names-differ", "replicas-on-different-keepers")
+
+_QUEUE_COLUMNS = ("is_blocked", "error_count", "data_files", "broken_data_files")
 
 
 def overview(diagnosis: Diagnosis, found: Sequence[Harm] | None = None) -> Row:
@@ -307,4 +309,28 @@ def _deduplication_ids(table: Table) -> Row:
         "total": len(ids),
         "gap": max(table.node(folder).gap for folder in ID_DIRECTORIES),
         "rows": [{"directory": folder, "id": name, "part": node.text} for folder, name, node in ids[:ROWS]],
+    }
+
+
+# --- shards --------------------------------------------------------------------------------------------------
+
+
+def shard_lists(diagnosis: Diagnosis) -> Row:
+    queues = sorted(diagnosis.send_queues, key=lambda each: (-each.row["broken_data_files"], -each.row["data_files"]))
+    return {
+        "shards": [
+            {"name": name, "shards": [{"path": s.path, "replicas": [r.name for r in s.replicas]} for s in shards]}
+            for name, shards in sharded_tables(diagnosis.tables).items()
+        ],
+        "send_queues": [
+            {"server": each.server, "table": ".".join(each.table_name), "destination": each.destination}
+            | {column: each.row[column] for column in _QUEUE_COLUMNS}
+            for each in queues
+        ],
+        "part_moves": [
+            {"path": each.table.path, "table": each.table.name, "task": each.task, "part": str(each.move.part_name)}
+            | {"to_shard": each.move.to_shard, "state": each.move.state, "rollback": each.move.rollback}
+            for each in diagnosis.moves
+            if each.move
+        ],
     }

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from functools import lru_cache
+from itertools import pairwise
 from typing import Any, ClassVar
 
 import sqlglot
-from sqlglot import exp
+from sqlglot import Token, TokenType, exp
 from sqlglot.dialects.clickhouse import ClickHouse
 from sqlglot.errors import SqlglotError
 from sqlglot.parsers.clickhouse import ClickHouseParser
 
 from replica.api.errors import NotImplementedInModel, SqlSyntaxError
-from replica.definition.expression.nesting import check_type_calls, parser_problem
 from replica.definition.expression.nodes import Call, Literal, Name, Node, Parentheses, Tuple
 from replica.protocol.quoting import abbreviated
 
@@ -33,6 +34,8 @@ _OPERATORS: dict[type[exp.Expr], str] = {
 _EQUALITIES = ("equals", "notEquals")
 _INEQUALITIES = ("less", "lessOrEquals", "greater", "greaterOrEquals")
 _FLOAT_NAMES = {"nan": math.nan, "inf": math.inf}
+
+MAX_TYPE_CALL_DEPTH = 8
 
 
 class _DatesByName(ClickHouse):
@@ -146,3 +149,28 @@ def _fitting(number: int | float) -> int | float:
     if isinstance(number, int) and not -(2**63) <= number < 2**64:
         return float(number)
     return number
+
+
+# --- limits on nesting ---------------------------------------------------------------------------------------
+
+
+def check_type_calls(tokens: Sequence[Token]) -> None:
+    """Raise SqlSyntaxError for deeply nested calls of functions that are named like types.
+
+    sqlglot parses `tuple(…)` as a type first and then backtracks, so its time is exponential in this depth.
+    """
+    depths = [0]
+    for previous, token in pairwise(tokens):
+        if token.token_type is TokenType.L_PAREN:
+            depths.append(depths[-1] + (previous.token_type in ClickHouseParser.TYPE_TOKENS))
+            if depths[-1] > MAX_TYPE_CALL_DEPTH:
+                raise SqlSyntaxError(
+                    f"{previous.text}(…) is nested too deeply: the limit is {MAX_TYPE_CALL_DEPTH} levels"
+                )
+        elif token.token_type is TokenType.R_PAREN and len(depths) > 1:
+            depths.pop()
+
+
+def parser_problem(description: str) -> str:
+    """Return sqlglot's description of an error, reworded if the parser ran out of stack."""
+    return "it is nested too deeply" if description.startswith("Maximum recursion depth") else description

@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 from collections.abc import Callable, Coroutine
 
 from coordinator.api import CoordinationError, Create, Delete, MultiFailed, NodeExists, NoNode, Set, Watch
@@ -23,12 +24,11 @@ from replica.api.commands.clients import StartupPhase
 from replica.api.errors import ClickHouseError, LogicalError, ReplicaIsAlreadyActive, as_clickhouse_error
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
-from replica.protocol.znodes import Host
+from replica.protocol.znodes import Host, ReplicaZnodes
 from replica.replication.background.attach import fetch_missing_parts
 from replica.replication.background.cleanup import clean_up
 from replica.replication.background.lost_replica import clone_if_lost
 from replica.replication.background.part_check import check_parts
-from replica.replication.background.taken_place import TakenPlace
 from replica.replication.background.unsettled_parts import settle_parts
 from replica.replication.keeper.entry_znode import read_entry
 from replica.replication.keeper.session import ServerSession
@@ -234,3 +234,35 @@ async def _work_until_lost(
         for task in running:
             task.cancel()
         await asyncio.wait(running)  # before Python 3.13, a failure while the group exits counts as a cancellation
+
+
+# --- is_active held by another session -----------------------------------------------------------------------
+
+
+class TakenPlace:
+    """Tracks how long another session has held the replica's `is_active` znode.
+
+    A killed server's session lasts until the session timeout. If the znode remains for longer, another running server
+    has the same replica name.
+    """
+
+    def __init__(self, znodes: ReplicaZnodes) -> None:
+        self._znodes = znodes
+        self._owner = 0
+        self._seen_since = 0.0
+
+    def reason(self, owner: int, now: float, timeout_seconds: float) -> str:
+        """Return why the replica is read-only, given that the session `owner` holds the znode at the time `now`."""
+        if owner != self._owner:
+            self._owner, self._seen_since = owner, now
+        left = self._seen_since + timeout_seconds - now
+        appears = f"Replica {self._znodes.root} appears to be already active: session {owner:#x} holds is_active"
+        if left > 0:
+            return (
+                f"{appears}. If the server was killed, its session expires within {math.ceil(left)} s and this "
+                "replica then starts; if another server runs under the same name, stop one of them"
+            )
+        return (
+            f"{appears} after {math.floor(now - self._seen_since)} s, longer than the session timeout "
+            f"({timeout_seconds:g} s): another server runs under the same name, stop one of them"
+        )

@@ -14,8 +14,9 @@ from replica.definition.expression.engine_evaluator import looked_up, non_determ
 from replica.definition.expression.settings import is_function_setting
 from replica.definition.metadata.deployments import as_reported
 from replica.definition.metadata.shadow_table import normalised
-from replica.definition.sql_engine.syntax import Node, children, parse_expressions, to_sql, walk
+from replica.definition.sql_engine.syntax import Node, children, parse_expressions, string_of, to_sql, walk
 from replica.protocol.part_name import PartName
+from replica.protocol.quoting import string_literal
 from replica.replication.mutations.commands import (
     SESSION_TIME_ZONE,
     VALIDATION_SETTINGS,
@@ -23,12 +24,12 @@ from replica.replication.mutations.commands import (
     is_mutation,
     statement_of,
 )
-from replica.replication.mutations.names import drop_qualifiers
+from replica.replication.mutations.names import drop_qualifiers, in_scope
 from replica.replication.mutations.rewrite import read_commands
 from replica.replication.mutations.rows import RowMutator
-from replica.replication.mutations.time_literals import add_time_zone
 from replica.replication.state.stored_table import ServerShare, StoredTable
 from replica.schema import TableSchema
+from replica.schema.types.moments import DateTime, DateTime64
 from replica.storage.parts.row_mask import ROW_EXISTS
 
 ANY_PART = PartName.inserted("all", 0)
@@ -41,6 +42,8 @@ _MISSING_VIRTUAL_COLUMNS = frozenset(
         "_distance",
     )
 )
+
+_COMPARISONS = ("equals", "notEquals", "less", "lessOrEquals", "greater", "greaterOrEquals")
 
 
 async def checked_mutation(table: StoredTable, statement: Mutate) -> tuple[str, list[str] | None]:
@@ -150,3 +153,27 @@ def _check_deterministic(action: Node, command: MutationCommand) -> None:
                 "A mutation of a replicated table must use only deterministic functions. "
                 f"Function '{node['name']}' is non-deterministic: {advice}"
             )
+
+
+# --- time literals -------------------------------------------------------------------------------------------
+
+
+def add_time_zone(action: Node, zone: str, schema: TableSchema) -> None:
+    """Convert, in place, each string that is compared with or assigned to a time column that names no zone.
+
+    As in ClickHouse, every other expression uses the server's time zone.
+    """
+    pairs = [(each["column_name"], each["children"][0]) for each in children(action, "update_assignments")]
+    for node in in_scope(action):
+        if node["type"] == "Function" and node["name"] in _COMPARISONS:
+            sides = children(node, "arguments")
+            both_ways = zip(sides, reversed(sides), strict=True)
+            pairs += [(one["name"], other) for one, other in both_ways if one["type"] == "Identifier"]
+    for name, value in pairs:
+        data_type = schema.column(name).type.value_type if name in schema else None
+        if isinstance(data_type, DateTime) and data_type.zone_name is None and (text := string_of(value)):
+            function = "toDateTime64" if isinstance(data_type, DateTime64) else "toDateTime"
+            scale = f"{data_type.scale}, " if isinstance(data_type, DateTime64) else ""
+            (call,) = parse_expressions(f"{function}({string_literal(text)}, {scale}{string_literal(zone)})")
+            del value["value"]
+            value.update(call)

@@ -9,13 +9,19 @@ ClickHouse: MergeTask.cpp, MergingSortedAlgorithm.cpp, DistinctSortedTransform.c
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
 from replica.api.commands import MergingMode
+from replica.definition.expression.key import Key, sort_block, sort_order
 from replica.definition.metadata.table_structure import TableStructure
 from replica.protocol.part_name import PartName
+from replica.protocol.quoting import backquote_if_needed
 from replica.storage.parts.current_rows import (
     absent_columns,
     batches_as_current,
@@ -26,8 +32,6 @@ from replica.storage.parts.current_rows import (
 )
 from replica.storage.parts.engine_merge import combined_rows
 from replica.storage.parts.expiry import ended_rules, part_with_ttl
-from replica.storage.parts.merge_batches import NotSorted, merge_batches, regrouped
-from replica.storage.parts.merge_rows import merge_rows
 from replica.storage.parts.part_files import BATCH_ROWS, PartImage, build_large_part, checked_header, claimed_rows
 from replica.storage.runtime.environment import PartCodec, PartFiles
 
@@ -87,3 +91,137 @@ def _merged_in_batches(
     merged = merge_batches(sources, stored.arrow_schema, structure.sorting_key, rows)
     count = sum(existing_rows(each, schema, codec) for each in files)
     return build_large_part(regrouped(merged, BATCH_ROWS // 2), count, stored, codec, is_wide=is_wide)
+
+
+# --- merging in memory ---------------------------------------------------------------------------------------
+
+
+def merge_rows(
+    tables: Sequence[pa.Table], key: Key, deduplicate: bool = False, deduplicate_by: tuple[str, ...] = ()
+) -> pa.Table:
+    """Return the rows of all `tables`, sorted by the key. The tables have one schema, and are in block order.
+
+    The sort is stable: of rows with equal keys, those of the earlier part come first. `deduplicate` keeps the first
+    of rows that are equal in all columns, or in those of `deduplicate_by`, even if they are not adjacent. Floats in a
+    key column are equal if they sort as equal, and other floats only if all their bits are.
+    """
+    rows = sort_block(pa.concat_tables(tables), key)
+    if not deduplicate:
+        return rows
+    return _first_of_equal(rows, deduplicate_by or tuple(rows.column_names), key)
+
+
+def _first_of_equal(rows: pa.Table, names: Sequence[str], key: Key) -> pa.Table:
+    in_key = [expression.text for expression in key.expressions]
+    columns = [_comparable(rows[name], backquote_if_needed(name) in in_key) for name in names]
+    positions = [str(position) for position in range(len(columns))]
+    numbered = pa.table([*columns, pa.array(np.arange(rows.num_rows))], names=[*positions, "row"])
+    firsts = numbered.group_by(positions, use_threads=False).aggregate([("row", "min")])["row_min"]
+    return rows.take(pa.array(np.sort(firsts.to_numpy())))
+
+
+def _comparable(column: pa.ChunkedArray, in_key: bool) -> pa.ChunkedArray:
+    """Convert a column so that Arrow's `group_by` applies the equality of `merge_rows`."""
+    if pa.types.is_nested(column.type):
+        return _by_value(column)
+    return _by_order(column) if in_key else column
+
+
+def _by_value(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Represent nested values as text, which Arrow can group by. NULLs are equal to each other."""
+    return pa.chunked_array([pa.array([repr(value) for value in column.to_pylist()], pa.large_string())])
+
+
+def _by_order(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Normalize the floats that sort as equal but differ in their bits: 0 and -0, and all NaNs."""
+    if not pa.types.is_floating(column.type):
+        return column
+    zero, nan = pa.scalar(0.0, column.type), pa.scalar(float("nan"), column.type)
+    return pc.if_else(pc.is_nan(column), nan, pc.if_else(pc.equal(column, zero), zero, column))
+
+
+# --- merging in batches --------------------------------------------------------------------------------------
+
+
+class NotSorted(Exception):
+    """A source is not in the order of the key, as when a part was attached from a table with another key."""
+
+
+class _Source:
+    """`rows` have been read and not yet merged. Unless the source has `ended`, there are at least two."""
+
+    def __init__(self, batches: Iterable[pa.Table], schema: pa.Schema, min_rows: int) -> None:
+        self._batches = iter(batches)
+        self._min_rows = max(2, min_rows)
+        self.rows = schema.empty_table()
+        self.ended = False
+        self.advance(0)
+
+    def advance(self, count: int) -> None:
+        self.rows = self.rows.slice(count)
+        while self.rows.num_rows < self._min_rows and not self.ended:
+            if (batch := next(self._batches, None)) is None:
+                self.ended = True
+            else:
+                self.rows = pa.concat_tables([self.rows, batch])
+
+
+def merge_batches(
+    sources: Sequence[Iterable[pa.Table]], schema: pa.Schema, key: Key, batch_rows: int
+) -> Iterator[pa.Table]:
+    """Yield the merged rows of sources whose batches have about `batch_rows` rows. Raises NotSorted."""
+    left = [_Source(each, schema, batch_rows // 2) for each in sources]
+    while left := [each for each in left if each.rows.num_rows]:
+        yield _merge_step(_contributing(left, key), key)
+
+
+def regrouped(batches: Iterable[pa.Table], min_rows: int) -> Iterator[pa.Table]:
+    """Join batches until each but the last has `min_rows` rows."""
+    group: list[pa.Table] = []
+    for batch in batches:
+        group.append(batch)
+        if sum(map(len, group)) >= min_rows:
+            yield pa.concat_tables(group)
+            group = []
+    if group:
+        yield pa.concat_tables(group)
+
+
+def _contributing(sources: list[_Source], key: Key) -> list[_Source]:
+    """Leave out the sources that start after the next step ends, so that disjoint ones are not sorted repeatedly."""
+    ends = [pa.concat_tables([each.rows[:1], each.rows[-1:]]) for each in sources]
+    _, ranks = _ranked(ends, key)
+    bound = _bound(sources, ranks)
+    return [each for each, (first, _) in zip(sources, ranks, strict=True) if first < bound]
+
+
+def _merge_step(sources: list[_Source], key: Key) -> pa.Table:
+    tables = [each.rows for each in sources]
+    order, ranks = _ranked(tables, key)
+    bound = _bound(sources, ranks)
+    for source, own in zip(sources, ranks, strict=True):
+        source.advance(int(np.searchsorted(own, bound)))
+    rows = pa.concat_tables(tables)
+    return rows[:bound] if order is None else rows.take(order[:bound])
+
+
+def _bound(sources: list[_Source], ranks: list[np.ndarray]) -> int:
+    """Return a rank that no unread row can precede.
+
+    The last row read of each source stays for the next step, which thereby checks the order across batches.
+    """
+    lasts = [int(own[-1]) for source, own in zip(sources, ranks, strict=True) if not source.ended]
+    return min(lasts, default=sum(map(len, ranks)))
+
+
+def _ranked(tables: list[pa.Table], key: Key) -> tuple[pa.Array | None, list[np.ndarray]]:
+    """Return `sort_order` of the concatenated tables, and for each table the positions of its rows in that order."""
+    rows = pa.concat_tables(tables)
+    order = sort_order(rows, key)
+    positions = np.arange(rows.num_rows)
+    if order is not None:
+        positions[order.to_numpy()] = np.arange(rows.num_rows)
+    ranks = np.split(positions, np.cumsum([len(each) for each in tables[:-1]], dtype=np.int64))
+    if any((own[:-1] > own[1:]).any() for own in ranks):
+        raise NotSorted
+    return order, ranks

@@ -10,8 +10,8 @@ import pytest
 
 from clickhouse_sim.cluster import client_ports
 from clickhouse_sim.cluster.errors import ClusterError
+from clickhouse_sim.endpoints.http.application import replicas_status
 from clickhouse_sim.endpoints.http.listener import HttpListener
-from clickhouse_sim.endpoints.http.replicas_status import replicas_status
 from clickhouse_sim.endpoints.http.sessions import NamedSessions
 from clickhouse_sim.endpoints.native.listener import NativeListener
 from clickhouse_sim.endpoints.peers import listed_peers

@@ -15,7 +15,7 @@ from replica.protocol.part_name import PartName
 from replica.protocol.quoting import readable_size
 from replica.replication.merges.selector import PartToMerge, select_merge
 from replica.schema import Column, TableSchema, parse_type
-from replica.storage.parts.merge_rows import merge_rows
+from replica.storage.parts.merged_part import merge_rows
 
 pytestmark = pytest.mark.chdb
 

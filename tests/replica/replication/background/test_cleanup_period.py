@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from replica.definition.metadata.settings import MergeTreeSettings
-from replica.replication.background.cleanup_period import Cleaned, CleanupPeriod
+from replica.replication.background.cleanup import Cleaned, CleanupPeriod
 
 
 def periods(*cleaned: Cleaned, random_seconds: float = 0, **settings: int) -> list[float]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from replica.protocol.znodes import TableZnodes
-from replica.replication.background.taken_place import TakenPlace
+from replica.replication.background.restart import TakenPlace
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from clickhouse_sim.sql.statements.create.refresh import parse_refresh
 from replica.api.errors import BadArguments, NotImplementedInModel, RefreshFailed, UnknownSetting
 from replica.definition.sql_engine.syntax import children, parse
-from replica.replication.refresh.schedule import completed_slot, next_slot
+from replica.replication.refresh.task import completed_slot, next_slot
 
 pytestmark = pytest.mark.slow
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from replica.api.errors import CorruptedData
-from replica.server.system_tables import part_ranges
+from replica.server.system_tables import parts
 
 RANGE = "SELECT toString(min_date), toString(max_date), toUInt32(min_time), toUInt32(max_time) FROM system.parts"
 NO_DATES, DATES = ("1970-01-01", "1970-01-01"), ("2025-01-02", "2025-01-09")
@@ -40,7 +40,7 @@ async def test_a_part_is_read_once_and_masked_rows_count(cluster, monkeypatch):
     await table(cluster, "toYYYYMM(d)")
     await cluster.sql("DELETE FROM t WHERE t = 100")
     assert await cluster.sql(f"{RANGE} WHERE active") == [(*DATES, 0, 0)]
-    monkeypatch.delattr(part_ranges, "_ranges")
+    monkeypatch.delattr(parts, "_ranges")
     assert await cluster.sql(f"{RANGE} WHERE active") == [(*DATES, 0, 0)]
 
 

@@ -18,9 +18,7 @@ from replica.schema import Column, TableSchema, parse_type
 from replica.schema.types import converted
 from replica.storage.parts import merged_part, part_files
 from replica.storage.parts.checksums import PartChecksums
-from replica.storage.parts.merge_batches import NotSorted, merge_batches
-from replica.storage.parts.merge_rows import merge_rows
-from replica.storage.parts.merged_part import MergeTask, merged_image
+from replica.storage.parts.merged_part import MergeTask, NotSorted, merge_batches, merge_rows, merged_image
 from replica.storage.parts.part_codec import ArrowCodec, ParquetCodec
 from replica.storage.parts.part_files import build_large_part, build_part, read_part, verified_part
 from replica.storage.runtime.environment import PartFiles

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from replica.definition.expression.key import compile_key, sort_block
 from replica.schema import Column, TableSchema, parse_type
-from replica.storage.parts.merge_rows import merge_rows
+from replica.storage.parts.merged_part import merge_rows
 
 SCHEMA = TableSchema(
     tuple(Column(*each) for each in (("k", parse_type("Int64")), ("v", parse_type("Nullable(String)"))))
