@@ -25,10 +25,10 @@ NOT_TEXT = "the file is not text: check its compression, --input-format and --en
 _TEXT = (Kind.STRING, Kind.FIXED_STRING)
 _NO_HEADER = " If the file has no header, use --no-header."
 
-BACKSLASH_OPTIONS = (
+_BACKSLASH_OPTIONS = (
     r"Use --no-escapes to keep backslashes, or --escapes if \n is a line break, as ClickHouse writes it."
 )
-QUOTE_OPTIONS = "Use --input-format csv if quotes enclose fields, or --no-escapes if they are part of the value."
+_QUOTE_OPTIONS = "Use --input-format csv if quotes enclose fields, or --no-escapes if they are part of the value."
 
 _THREE_DECIMALS = re.compile(rb"\.\d{3}\b")
 _QUOTED = re.compile(rb'".*"|"[^"]+', re.DOTALL)  # or up to a line break or tab inside the quotes
@@ -50,7 +50,7 @@ class Lines(Batch):
         if len(fields) != len(self.columns):
             problem = f" has {counted(len(fields), 'field')}, expected {len(self.columns)}."
             if not dialect.is_csv and any(field.startswith(b'"') for field in fields):
-                problem += f" {QUOTE_OPTIONS}"
+                problem += f" {_QUOTE_OPTIONS}"
             raise CannotParseText(problem)
         for name in dict.fromkeys(filter(None, self.columns)):
             cell = dialect.delimiter.join(f for f, each in zip(fields, self.columns, strict=True) if each == name)
@@ -79,7 +79,7 @@ def delimited_batches(source: BinaryIO, target: Target, reading: Reading, *, is_
             options = (f"--delimiter '{each.delimiter.decode()}'".replace("'\t'", "tab") for each in fitting)
             raise AmbiguousText(f"several delimiters fit the first row. Use {' or '.join(options)}.")
     layout = _layout(head, dialect, columns, target)
-    doubts = Doubts(dialect, layout.columns, target.schema, reading)
+    doubts = _Doubts(dialect, layout.columns, target.schema, reading)
     records, count = Records(prepended(head, source), dialect.records, reading.block_rows, MAX_RECORD_BYTES), 0
     # Spreadsheets pad the end with rows of delimiters. In ClickHouse's own output, every row is one.
     for rows in records if reading.escapes or len(columns) == 1 else _without_padding(records, dialect, target):
@@ -91,7 +91,7 @@ def delimited_batches(source: BinaryIO, target: Target, reading: Reading, *, is_
         count += len(rows)
         yield replace(layout, rows=rows)
     if records.rest:
-        advice = "" if dialect.is_csv else f" {BACKSLASH_OPTIONS}"
+        advice = "" if dialect.is_csv else f" {_BACKSLASH_OPTIONS}"
         raise CannotParseText.at_row(count + 1, f": {dialect.problem(records.rest)}.{advice}")
 
 
@@ -302,8 +302,11 @@ def _with_decimal_points(rows: list[bytes], layout: Lines, target: Target) -> li
 # --- ambiguous rows ------------------------------------------------------------------------------------------
 
 
-class Doubts:
-    """Checks the batches of one file in order. `columns` has the column of each field, or None."""
+class _Doubts:
+    """Refuses rows that their writer and ClickHouse may read differently, such as `1.234` or a backslash in TSV.
+
+    It checks the batches of one file in order. `columns` has the column of each field, or None.
+    """
 
     def __init__(
         self, dialect: Dialect, columns: Sequence[str | None], schema: TableSchema, reading: Reading
@@ -317,7 +320,7 @@ class Doubts:
         }
 
     def check(self, rows: Sequence[bytes], first_row: int) -> None:
-        """Raises AmbiguousText."""
+        """Raise AmbiguousText for the first ambiguous value in the rows."""
         if self._checks_escapes:
             self._check_tsv(rows, first_row)
         if self._points:
@@ -330,9 +333,9 @@ class Doubts:
         for number, row in enumerate(rows, first_row):
             for field in self._dialect.fields(row):
                 if _QUOTED.fullmatch(field):
-                    raise AmbiguousText(f"Row {number}: {_shown(field)} is in quotes. {QUOTE_OPTIONS}")
+                    raise AmbiguousText(f"Row {number}: {_shown(field)} is in quotes. {_QUOTE_OPTIONS}")
                 if b"\\" in field and field != b"\\N":
-                    raise AmbiguousText(f"Row {number}: {_shown(field)} has a backslash. {BACKSLASH_OPTIONS}")
+                    raise AmbiguousText(f"Row {number}: {_shown(field)} has a backslash. {_BACKSLASH_OPTIONS}")
 
     def _check_points(self, rows: Sequence[bytes]) -> None:
         if not _THREE_DECIMALS.search(b"\n".join(rows)):

@@ -84,7 +84,7 @@ class _Parser:
         try:
             parsed = self._parse(batch, self._target.schema)
         except ClickHouseError as error:
-            if not is_about_data(error) or isinstance(batch, Document):
+            if not _is_about_data(error) or isinstance(batch, Document):
                 raise
             if count == 1:
                 raise self._explained(batch, first_row, error) from None
@@ -104,8 +104,8 @@ class _Parser:
             try:
                 self._parse(alone, TableSchema((column,)))
             except ClickHouseError as cause:
-                return value_error(number, column, text, cause, is_text=not isinstance(row, Columns))
-        return row_error(number, error)
+                return _value_error(number, column, text, cause, is_text=not isinstance(row, Columns))
+        return _row_error(number, error)
 
     def _parse(self, batch: Batch, listed: TableSchema) -> pa.Table:
         if isinstance(batch, Columns):
@@ -114,7 +114,7 @@ class _Parser:
             return self._parse_text(batch, listed)
         except ClickHouseError as error:
             as_text = TableSchema(tuple(self._as_text(column, batch) for column in listed.columns))
-            if as_text.columns != listed.columns and is_about_data(error) and not isinstance(batch, Document):
+            if as_text.columns != listed.columns and _is_about_data(error) and not isinstance(batch, Document):
                 with suppress(ClickHouseError):
                     texts = self._parse_text(batch, as_text)
                     _check(texts.select([c.name for c in listed.columns if c.type.kind is Kind.TIME]), listed)
@@ -237,16 +237,16 @@ def _check(written: pa.Table, listed: TableSchema) -> None:
 # --- restating the engine's errors by row, column and value --------------------------------------------------
 
 
-def is_about_data(error: ClickHouseError) -> bool:
+def _is_about_data(error: ClickHouseError) -> bool:
     """Return whether fewer rows might parse without the error."""
     return error.name not in _NOT_ABOUT_DATA
 
 
-def row_error(number: int, cause: ClickHouseError) -> ClickHouseError:
+def _row_error(number: int, cause: ClickHouseError) -> ClickHouseError:
     return cause.at_row(number, f": {_DIAGNOSTICS.sub('', cause.message)}")
 
 
-def value_error(number: int, column: Column, text: str, cause: ClickHouseError, *, is_text: bool) -> ClickHouseError:
+def _value_error(number: int, column: Column, text: str, cause: ClickHouseError, *, is_text: bool) -> ClickHouseError:
     data_type = column.type
     found = f": {abbreviated(repr(text)) if is_text else text} in column {column.name!r}"
     if data_type.kind is Kind.ENUM:

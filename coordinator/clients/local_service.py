@@ -1,7 +1,6 @@
-"""The in-process coordinator, for the simulation: the same `Processor` as behind the TCP server.
+"""Run the coordinator in this process, for the simulator, with the same `Processor` as the TCP server.
 
-All time is the event loop's; there are no threads and there is no randomness here. What its messages go through is
-the business of `local_client.py`.
+It uses only the event loop's time, and no threads or randomness. `local_client.py` delays and drops its messages.
 """
 
 from __future__ import annotations
@@ -294,7 +293,11 @@ def _operation_size(operation: ask.MultiOperation) -> int:
 
 
 class Follower:
-    """Applies the leader's transactions `lag_seconds` late. `processor` answers reads and keeps their watches."""
+    """Serves one client's reads from a tree that applies the leader's transactions `lag_seconds` late.
+
+    As in ZooKeeper, the client sees transactions and watch events in order, and its own write or `sync` brings the
+    follower up to date. `processor` answers reads and keeps their watches.
+    """
 
     def __init__(self, leader: Processor, notify: Callable[[Sequence[Notification]], None], context: Context) -> None:
         self.lag_seconds = 0.0

@@ -180,7 +180,10 @@ async def _watch_client(request: web.Request, query: HttpQuery) -> None:
 
 
 def replicas_status(servers: Servers) -> tuple[bool, str]:
-    """Return whether every table is close to its most current replica, and one line per table. Blocks."""
+    """Return whether every table is close to its most current replica, and one line per table. Blocks.
+
+    This is the health check for load balancers (ReplicasStatusHandler.cpp).
+    """
     own, peers = _tables(servers, servers.local()), []
     if lagging := [table for table in own if table["absolute_delay"] >= _MIN_RELATIVE_DELAY_TO_MEASURE]:
         for member in servers.members():

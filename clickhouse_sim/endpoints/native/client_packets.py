@@ -59,11 +59,11 @@ def read_query(reader: Reader, revision: int) -> Query:
     query_id = reader.string()
     kind = reader.byte()
     shares_reading = kind != _NO_QUERY and _read_client_info(reader, revision)
-    settings = read_settings(reader, revision)
+    settings = _read_settings(reader, revision)
     if revision >= Since.INTERSERVER_SECRET:
         reader.string()
     stage, compression, text = reader.varint(), reader.varint(), reader.read(reader.varint())
-    parameters = read_parameters(reader) if revision >= Since.PARAMETERS else {}
+    parameters = _read_parameters(reader) if revision >= Since.PARAMETERS else {}
     is_partial, is_forwarded = stage != _COMPLETE_STAGE, kind == _SECONDARY_QUERY
     return Query(query_id, settings, is_partial, bool(compression), text, parameters, is_forwarded, shares_reading)
 
@@ -110,8 +110,8 @@ def _skip_varints(reader: Reader, count: int) -> None:
 # --- settings and parameters (BaseSettings.h) ----------------------------------------------------------------
 
 
-def read_settings(reader: Reader, revision: int) -> dict[str, str]:
-    """As in ClickHouse, an unknown setting is dropped unless the client marks it as important."""
+def _read_settings(reader: Reader, revision: int) -> dict[str, str]:
+    """Read a query's settings as text. As in ClickHouse, an unknown one is dropped unless it is marked important."""
     if revision < Since.TEXT_SETTINGS:
         return {name: _binary_value(reader, name) for name in _names(reader)}
     settings = {}
@@ -123,8 +123,8 @@ def read_settings(reader: Reader, revision: int) -> dict[str, str]:
     return settings
 
 
-def read_parameters(reader: Reader) -> dict[str, str]:
-    """Each value is a string literal, whose content is escaped as in TabSeparated."""
+def _read_parameters(reader: Reader) -> dict[str, str]:
+    """Read a query's parameters. Each value is a string literal, whose content is escaped as in TabSeparated."""
     return {name: _unquoted(value) for name, _, value in _entries(reader)}
 
 
@@ -145,7 +145,7 @@ def _names(reader: Reader) -> Iterator[str]:
 
 
 def _binary_value(reader: Reader, name: str) -> str:
-    """Raises UnknownSetting, because the size of the value depends on its type."""
+    """Read a setting in the old binary encoding. Raises UnknownSetting, because its size depends on its type."""
     type_name = setting_type(canonical_name(name))
     if type_name == "Int64":
         zigzag = reader.varint()

@@ -1,4 +1,4 @@
-"""One client, from its Hello to its disconnect. Everything here blocks."""
+"""Serve one client of the native protocol, from its Hello to its disconnect. Everything here blocks."""
 
 from __future__ import annotations
 
@@ -100,9 +100,9 @@ class NativeConnection:
                 self._route()
                 self.channel.send(server_packets.PONG)
             case ClientPacket.TABLES_STATUS_REQUEST:
-                names, servers = read_status_request(self.channel.reader), self._route().servers
+                names, servers = _read_status_request(self.channel.reader), self._route().servers
                 with servers.connect(servers.local()) as replica:
-                    self.channel.send(status_response(replica, names, session.context.database, revision))
+                    self.channel.send(_status_response(replica, names, session.context.database, revision))
             case ClientPacket.CANCEL:
                 pass  # its query has ended
             case other:
@@ -112,14 +112,17 @@ class NativeConnection:
 # --- TablesStatusRequest -------------------------------------------------------------------------------------
 
 
-def read_status_request(reader: Reader) -> list[TableName]:
+def _read_status_request(reader: Reader) -> list[TableName]:
     if (count := reader.varint()) > _MAX_TABLES:
         raise LimitExceeded(f"Cannot report the status of {count:,} tables: ask for at most {_MAX_TABLES:,}")
     return list(dict.fromkeys(TableName(reader.string(), reader.string()) for _ in range(count)))
 
 
-def status_response(replica: Replica, names: Sequence[TableName], database: str, revision: int) -> bytes:
-    """A missing table is left out. `database` applies to a name without one. Blocks."""
+def _status_response(replica: Replica, names: Sequence[TableName], database: str, revision: int) -> bytes:
+    """Report which of the tables exist here and their delays, so that another server can choose a replica.
+
+    A missing table is left out, and `database` applies to a name without one. ClickHouse: TablesStatus.cpp.
+    """
     rows = replica.scan("system", "replicas", _COLUMNS).to_pylist()
     replicated = {TableName(row["database"], row["table"]): row for row in rows}
     entries = []

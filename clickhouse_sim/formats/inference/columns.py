@@ -212,7 +212,7 @@ def _column_names(header: Sequence[str]) -> list[str]:
 def _type_names(columns: Mapping[str, InferredType], warn: Warn, *, is_json: bool) -> dict[str, str]:
     """Return each column's type, and explain those that are unexpectedly String."""
     misfits = {name: column.misfit for name, column in columns.items() if column.misfit is not None}
-    for sentence in string_notes(misfits, is_json=is_json):
+    for sentence in _string_notes(misfits, is_json=is_json):
         warn(sentence)
     return {name: column.to_sql() for name, column in columns.items()}
 
@@ -224,8 +224,11 @@ def _schema(types: Mapping[str, str]) -> TableSchema:
 # --- why a column is a String --------------------------------------------------------------------------------
 
 
-def string_notes(misfits: Mapping[str, str], *, is_json: bool) -> Iterator[str]:
-    """Yield the notes, given the value that forced String on each column."""
+def _string_notes(misfits: Mapping[str, str], *, is_json: bool) -> Iterator[str]:
+    """Explain why columns that look like numbers or dates are strings, in one note for each cause.
+
+    `misfits` has the value that forced String on each column.
+    """
     by_cause: defaultdict[str, list[str]] = defaultdict(list)
     for name, text in misfits.items():
         by_cause[_json_cause(text) if is_json else _field_cause(text)].append(name)

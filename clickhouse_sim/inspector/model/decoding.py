@@ -27,7 +27,7 @@ _NOTICING_SECONDS = 120  # four times the default session timeout
 def decode_tables(snapshot: Snapshot) -> list[Table]:
     tables = [_Decoder(snapshot, path).decode() for path in snapshot.tables]
     attach_servers(tables, snapshot.servers)
-    mark_other_keepers(tables)
+    _mark_other_keepers(tables)
     return tables
 
 
@@ -185,8 +185,13 @@ def _lock(path: str, node: Node) -> Lock | None:
 # --- servers that use another Keeper -------------------------------------------------------------------------
 
 
-def mark_other_keepers(tables: list[Table]) -> None:
-    """Set `Replica.has_other_keeper`."""
+def _mark_other_keepers(tables: list[Table]) -> None:
+    """Set `Replica.has_other_keeper` for the servers that have left these znodes behind and use another Keeper.
+
+    A writable table without a session here is not enough: a server takes a moment to notice that its session has
+    expired. One table must also have advanced without these znodes. All tables of a server share its Keeper, so that
+    decides for its idle tables too.
+    """
     suspects = [
         (table, replica, replica.server)
         for table in tables
@@ -200,7 +205,10 @@ def mark_other_keepers(tables: list[Table]) -> None:
 
 
 def _has_gone_on(table: Table, replica: Replica, state: ServerState) -> bool:
-    """A replica registers each part before it becomes active, and copies each log entry at once."""
+    """Return whether the server has an active part that is not registered here, or has long ignored this log.
+
+    With this Keeper, it would register each part before activating it, and copy each log entry at once.
+    """
     if not replica.is_complete or "" in table.changed(replica):
         return False
     if any(row["rows"] and part not in replica.registered for part, row in state.active_parts.items()):

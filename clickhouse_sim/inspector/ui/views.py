@@ -49,7 +49,7 @@ def overview(diagnosis: Diagnosis, found: Sequence[Harm] | None = None) -> Row:
         "tables": [_table_summary(each, by_path[each.table.path]) for each in tables],
         "ddl": [ddl_summary(each) | _problems(by_path[each.path]) for each in ddl_logs(diagnosis)],
         "findings": [each.record() for each in _by_severity(found) if each.zookeeper_path not in paths],
-        **shard_lists(diagnosis),
+        **_shard_lists(diagnosis),
         "unchecked": diagnosis.unchecked(),
         "limits": diagnosis.limits(),
     }
@@ -315,7 +315,8 @@ def _deduplication_ids(table: Table) -> Row:
 # --- shards --------------------------------------------------------------------------------------------------
 
 
-def shard_lists(diagnosis: Diagnosis) -> Row:
+def _shard_lists(diagnosis: Diagnosis) -> Row:
+    """Return the overview's lists of shards, send queues and part moves."""
     queues = sorted(diagnosis.send_queues, key=lambda each: (-each.row["broken_data_files"], -each.row["data_files"]))
     return {
         "shards": [

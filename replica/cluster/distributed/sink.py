@@ -103,7 +103,7 @@ class DistributedSink:
             deliveries = await self._send_now(source_number, sent, shares)
         else:
             deliveries = await self._send_later(sent, shares)
-        outcome = combined(self._table.full_name, self._options, rows.num_rows, deliveries, is_random=is_random)
+        outcome = _combined(self._table.full_name, self._options, rows.num_rows, deliveries, is_random=is_random)
         return replace(outcome, source_number=source_number)
 
     async def _shards_of(self, rows: pa.Table, listed: Sequence[str]) -> tuple[np.ndarray, bool]:
@@ -159,14 +159,14 @@ class DistributedSink:
         for destination, selected in shares.items():
             count, file = int(selected.sum()), ""
             if error is not None:
-                outcomes = [failed(count, type(error)("Skipped because an earlier shard failed"))]
+                outcomes = [_failed(count, type(error)("Skipped because an earlier shard failed"))]
             else:
                 try:
                     if deliveries and deliveries[-1].shard != destination.shard:
                         await self._table.reach(Point.BETWEEN_SHARDS)
                     outcomes, file = await self._write_or_queue(destination, rows.filter(selected))
                 except (ClickHouseError, OSError) as problem:
-                    outcomes = [failed(count, as_clickhouse_error(problem))]
+                    outcomes = [_failed(count, as_clickhouse_error(problem))]
                 error = outcomes[-1].failure()
             deliveries.append(Delivery(destination.shard, destination.server, selected, outcomes, file))
         return deliveries
@@ -178,7 +178,7 @@ class DistributedSink:
         header = queue_file.Header(self._table.target, self._options, self._sent)
         data = await self._environment.workers.run("prepare insert", partial(queue_file.encode, header, rows))
         delay_ms = self._settings.distributed_background_insert_sleep_time_ms
-        return [queued(rows.num_rows)], await self._table.enqueue(destination.queue, data, delay_ms)
+        return [_queued(rows.num_rows)], await self._table.enqueue(destination.queue, data, delay_ms)
 
     async def _send_now(
         self, source_number: int, rows: pa.Table, shares: dict[_Destination, np.ndarray]
@@ -215,7 +215,7 @@ class DistributedSink:
                     await self._table.reach(Point.BETWEEN_SHARDS)
                 outcomes[destination] = await _sent(statement.inserts[destination], blocks[destination])
             except ClickHouseError as problem:
-                outcomes[destination] = [failed(sum(map(len, blocks[destination])), problem)]
+                outcomes[destination] = [_failed(sum(map(len, blocks[destination])), problem)]
 
         await _for_each(due, send)
         if not (is_last or any(each[-1].failure() for each in outcomes.values() if each)):
@@ -247,7 +247,7 @@ async def _sent(insert: ShardInsert, blocks: list[pa.Table]) -> list[BlockOutcom
         try:
             outcomes.append(await insert.send(block))
         except ClickHouseError as problem:
-            outcomes.append(failed(block.num_rows, problem, was_sent=True))
+            outcomes.append(_failed(block.num_rows, problem, was_sent=True))
         if outcomes[-1].failure():
             break
     return outcomes
@@ -278,7 +278,7 @@ async def _for_each(destinations: list[_Destination], work: Callable[[_Destinati
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """What became of the rows of one shard at one destination. `selected` marks them in the block."""
+    """The outcome of one shard's rows at one destination. `selected` marks those rows in the block."""
 
     shard: int
     server: str
@@ -287,11 +287,12 @@ class Delivery:
     queue_file: str = ""
 
 
-def queued(rows: int) -> BlockOutcome:
+def _queued(rows: int) -> BlockOutcome:
     return BlockOutcome(0, rows, (PartOutcome("", InsertStatus.QUEUED, rows),))
 
 
-def failed(rows: int, error: ClickHouseError, *, was_sent: bool = False) -> BlockOutcome:
+def _failed(rows: int, error: ClickHouseError, *, was_sent: bool = False) -> BlockOutcome:
+    """Return the outcome after an error. It is unknown if the connection failed after the rows were sent."""
     is_unknown = isinstance(error, UnknownStatusOfInsert) or (
         was_sent and isinstance(error, NetworkError | SocketTimeout)
     )
@@ -299,10 +300,13 @@ def failed(rows: int, error: ClickHouseError, *, was_sent: bool = False) -> Bloc
     return BlockOutcome(0, rows, (PartOutcome("", status, rows, error=error.message, error_code=error.code),))
 
 
-def combined(
+def _combined(
     table: str, options: InsertOptions, rows: int, deliveries: Sequence[Delivery], *, is_random: bool
 ) -> BlockOutcome:
-    """`options` are those that the shards received. With `is_random`, a retry may choose other shards."""
+    """Combine the deliveries to all shards into the outcome of the inserted block.
+
+    `options` are those that the shards received. With `is_random`, a retry may choose other shards.
+    """
     parts: list[PartOutcome] = []
     views: list[ViewOutcome] = []
     shards: list[ShardOutcome] = []
@@ -332,5 +336,5 @@ def combined(
 
 
 def _placed(parts: Sequence[PartOutcome], delivery: Delivery) -> tuple[PartOutcome, ...]:
-    """A part that went through another Distributed table keeps its last place."""
+    """Label the parts with the delivery's shard and server, unless a nested Distributed table has done so."""
     return tuple(p if p.shard else replace(p, shard=delivery.shard, server=delivery.server) for p in parts)

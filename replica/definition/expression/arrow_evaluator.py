@@ -32,11 +32,11 @@ _MOMENTS = (Kind.DATE32, Kind.DATETIME64)
 
 
 def compile_node(node: Node, schema: TableSchema, modulo: Modulo = Modulo.MODERN) -> Expression:
-    """The expression of a parsed text."""
+    """Compile a parsed expression for a table with this schema."""
     return replace(_compile(node, schema, modulo), text=to_text(node))
 
 
-# Inside, only types and values count; the text is that of the whole.
+# The text of a subexpression. It is never shown: `compile_node` sets that of the whole expression.
 _INNER = ""
 
 
@@ -82,7 +82,7 @@ def _constant_of(scalar: pa.Scalar, data_type: DataType) -> Expression:
 
 
 def _type_of_constant(value: int | float | str | bool | None) -> DataType:
-    """The narrowest type that holds it: unsigned unless it is negative."""
+    """Return the narrowest type that holds the value. An integer is unsigned unless it is negative."""
     if value is None:
         return NULL_TYPE
     if isinstance(value, bool):
@@ -97,7 +97,7 @@ def _type_of_constant(value: int | float | str | bool | None) -> DataType:
 
 
 def _call(call: Call, schema: TableSchema, modulo: Modulo) -> Expression:
-    function = function_named(modulo.value if call.function == Modulo.MODERN.value else call.function)
+    function = _function_named(modulo.value if call.function == Modulo.MODERN.value else call.function)
     arguments = tuple(_compile(argument, schema, modulo) for argument in call.arguments)
     if function.reads_text:
         arguments = _with_text_read(function, call.arguments, arguments)
@@ -115,7 +115,7 @@ def _call(call: Call, schema: TableSchema, modulo: Modulo) -> Expression:
 def _with_text_read(
     function: Function, nodes: tuple[Node, ...], arguments: tuple[Expression, ...]
 ) -> tuple[Expression, ...]:
-    """The arguments, a string literal among them read as a value of the other one's type."""
+    """Convert a string literal among two arguments to the type of the other, as in `date < '2024-01-01'`."""
     if len(arguments) != function.arity:
         return arguments
     (left_node, right_node), (left, right) = nodes, arguments
@@ -142,12 +142,12 @@ def _read(text: str, wanted: DataType) -> Expression | None:
 
 @dataclass(frozen=True, slots=True)
 class Function:
-    """One function.
+    """A function that the evaluator can compute. Names are case-sensitive, as in ClickHouse.
 
-    `result` gives the result's type for argument types that are not Nullable, or raises IllegalTypeOfArgument and
-    its like. `compute` gives the values; where an argument is NULL what it computes does not matter.
-    `reads_text` says that a string constant among the arguments is read as a value of the other's type. `also` are
-    kinds of arguments that it takes beyond those that most functions do.
+    `result` returns the result's type for argument types that are not Nullable, or raises an error such as
+    IllegalTypeOfArgument. `compute` returns the values, and may return anything where an argument is NULL. With
+    `reads_text`, a string constant among the arguments is converted to the other's type. `also` lists the kinds of
+    arguments that it accepts in addition to `_COMPUTED`.
     """
 
     name: str
@@ -158,7 +158,7 @@ class Function:
     also: tuple[Kind, ...] = ()
 
     def result_type(self, arguments: tuple[DataType, ...]) -> DataType:
-        """The type of the result; NULL goes in, NULL comes out."""
+        """Return the type of the result, which is Nullable if any argument is."""
         if len(arguments) != self.arity:
             raise NumberOfArgumentsDoesntMatch(
                 f"Number of arguments for function {self.name} doesn't match: passed {len(arguments)},"
@@ -173,7 +173,7 @@ class Function:
         return plain.with_nullable(any(argument.nullable for argument in arguments))
 
     def evaluate(self, arguments: tuple[Vector, ...], result: DataType) -> Vector:
-        """The values for evaluated arguments."""
+        """Compute the values from the evaluated arguments."""
         if result.kind is Kind.NOTHING:
             return Vector(result, np.zeros((), np.uint8), np.ones((), bool))
         return self.compute(arguments, result)
@@ -199,7 +199,7 @@ _FUNCTIONS = {
 }
 
 
-def function_named(name: str) -> Function:
+def _function_named(name: str) -> Function:
     """Return the function of that name. Raises UnknownFunction."""
     try:
         return _FUNCTIONS[name]

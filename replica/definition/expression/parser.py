@@ -1,4 +1,4 @@
-"""Parse expressions with sqlglot."""
+"""Parse expressions with sqlglot. Deeply nested ones are refused here, and go to the SQL engine instead."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _EQUALITIES = ("equals", "notEquals")
 _INEQUALITIES = ("less", "lessOrEquals", "greater", "greaterOrEquals")
 _FLOAT_NAMES = {"nan": math.nan, "inf": math.inf}
 
-MAX_TYPE_CALL_DEPTH = 8
+_MAX_TYPE_CALL_DEPTH = 8
 
 
 class _DatesByName(ClickHouse):
@@ -55,12 +55,12 @@ def parse_text(text: str, shown: str) -> Node:
     try:
         tokens = sqlglot.tokenize(text, dialect="clickhouse")
         _require_closed_parentheses(tokens, shown)
-        check_type_calls(tokens)
+        _check_type_calls(tokens)
         tree = sqlglot.parse_one(text, dialect=_DatesByName)
         return _node(tree)
     except SqlglotError as problem:
         raise SqlSyntaxError(
-            f"{abbreviated(shown)!r} is not an expression: {parser_problem(_reason(problem))}"
+            f"{abbreviated(shown)!r} is not an expression: {_parser_problem(_reason(problem))}"
         ) from None
     except RecursionError:
         raise SqlSyntaxError(f"The expression {shown[:40]!r}… is nested too deeply.") from None
@@ -154,7 +154,7 @@ def _fitting(number: int | float) -> int | float:
 # --- limits on nesting ---------------------------------------------------------------------------------------
 
 
-def check_type_calls(tokens: Sequence[Token]) -> None:
+def _check_type_calls(tokens: Sequence[Token]) -> None:
     """Raise SqlSyntaxError for deeply nested calls of functions that are named like types.
 
     sqlglot parses `tuple(…)` as a type first and then backtracks, so its time is exponential in this depth.
@@ -163,14 +163,14 @@ def check_type_calls(tokens: Sequence[Token]) -> None:
     for previous, token in pairwise(tokens):
         if token.token_type is TokenType.L_PAREN:
             depths.append(depths[-1] + (previous.token_type in ClickHouseParser.TYPE_TOKENS))
-            if depths[-1] > MAX_TYPE_CALL_DEPTH:
+            if depths[-1] > _MAX_TYPE_CALL_DEPTH:
                 raise SqlSyntaxError(
-                    f"{previous.text}(…) is nested too deeply: the limit is {MAX_TYPE_CALL_DEPTH} levels"
+                    f"{previous.text}(…) is nested too deeply: the limit is {_MAX_TYPE_CALL_DEPTH} levels"
                 )
         elif token.token_type is TokenType.R_PAREN and len(depths) > 1:
             depths.pop()
 
 
-def parser_problem(description: str) -> str:
+def _parser_problem(description: str) -> str:
     """Return sqlglot's description of an error, reworded if the parser ran out of stack."""
     return "it is nested too deeply" if description.startswith("Maximum recursion depth") else description

@@ -86,7 +86,7 @@ def _executed(
     """The session is fresh and sees no tables, so the arguments are all that the engine has."""
     trees, settings = list(map(parse, statements)), dict(changed)
     check_access(trees[0])
-    masked = MaskedLookups(trees[0], trees[1:])
+    masked = _MaskedLookups(trees[0], trees[1:])
     _refuse_lookups([node for tree in trees for node in walk(tree)])
     with connect() as connection:
         for tree in trees:
@@ -158,10 +158,11 @@ def _unmark_moves(tree: Node) -> None:
 # --- defaults that read a dictionary -------------------------------------------------------------------------
 
 
-class MaskedLookups:
-    """Replaces each such default with an expression of the same type that reads the same columns.
+class _MaskedLookups:
+    """Hides from the shadow table the defaults that read a dictionary, because its session has no dictionaries.
 
-    Of the `alters`, only ALIAS columns are masked, because no stored row needs their values.
+    Each such default is replaced with an expression of the same type that reads the same columns. Of the `alters`,
+    only ALIAS columns are masked, because no stored row needs their values.
     """
 
     def __init__(self, create: Node, alters: Sequence[Node] = ()) -> None:

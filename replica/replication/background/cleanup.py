@@ -122,8 +122,8 @@ class Cleaned:
 class CleanupPeriod:
     """Chooses the time until a table's next cleanup: the less the last one removed, the longer.
 
-    The first cleanup is ignored, because it removes what had accumulated before the start. ClickHouse:
-    ReplicatedMergeTreeCleanupThread.cpp, `run`.
+    An idle table thus sends few requests. The first cleanup is ignored, because it removes what had accumulated
+    before the start. ClickHouse: ReplicatedMergeTreeCleanupThread.cpp, `run`.
     """
 
     def __init__(self, settings: MergeTreeSettings) -> None:

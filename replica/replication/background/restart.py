@@ -64,7 +64,7 @@ async def keep_active(state: TableState, host: Host, identifier: str, move_parts
     table allows them.
     """
     retry_seconds = _SHORTEST_RETRY_SECONDS
-    place = TakenPlace(state.znodes)
+    other = OtherSession(state.znodes)
     while True:
         session = await state.server.sessions.live()
         try:
@@ -76,7 +76,7 @@ async def keep_active(state: TableState, host: Host, identifier: str, move_parts
                 retry_seconds = _SHORTEST_RETRY_SECONDS
                 continue
         except ReplicaIsAlreadyActive:
-            await _wait_for_place(state, session, place)
+            await _wait_for_other_session(state, session, other)
             continue
         except Exception as problem:  # it must not stop the other tables. The loop logs it, or fails a simulation.
             message = f"{state.full_name} failed and is read-only"
@@ -116,7 +116,7 @@ async def _withdraw(state: TableState, session: ServerSession) -> None:
             await session.multi_checked([Delete(state.znodes.is_active)])
 
 
-async def _wait_for_place(state: TableState, session: ServerSession, place: TakenPlace) -> None:
+async def _wait_for_other_session(state: TableState, session: ServerSession, other: OtherSession) -> None:
     """Stay read-only until the other session's `is_active` is deleted, or for LONGEST_RETRY_SECONDS at most."""
     watch = Watch()
     try:
@@ -125,7 +125,7 @@ async def _wait_for_place(state: TableState, session: ServerSession, place: Take
         return  # the session has ended; the next one checks again
     if stat is None:
         return
-    reason = place.reason(stat.ephemeral_owner, state.now(), session.timeout_seconds)
+    reason = other.reason(stat.ephemeral_owner, state.now(), session.timeout_seconds)
     state.become_readonly(reason, StartupPhase.AWAITING_EXPIRY)
     log.warning("%s stays read-only: %s", state.full_name, state.readonly_reason)
     with contextlib.suppress(TimeoutError):
@@ -239,7 +239,7 @@ async def _work_until_lost(
 # --- is_active held by another session -----------------------------------------------------------------------
 
 
-class TakenPlace:
+class OtherSession:
     """Tracks how long another session has held the replica's `is_active` znode.
 
     A killed server's session lasts until the session timeout. If the znode remains for longer, another running server

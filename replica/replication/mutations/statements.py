@@ -30,7 +30,7 @@ async def mutate(table: TableState | PlainState, statement: Mutate) -> str:
 
     async def run() -> str:
         if isinstance(table, TableState):
-            unaffected = () if partitions else await unaffected_partitions(table, statement, commands)
+            unaffected = () if partitions else await _unaffected_partitions(table, statement, commands)
             mutation_id = await create_mutation(table, commands, partitions, unaffected)
         else:
             mutation_id = await create_local_mutation(table, commands)
@@ -68,8 +68,11 @@ async def kill(table: TableState | PlainState, statement: KillMutation) -> str:
 # --- partition pruning ---------------------------------------------------------------------------------------
 
 
-async def unaffected_partitions(table: StoredTable, statement: Mutate, text: str) -> frozenset[str]:
-    """Return the ids of the local partitions that none of the commands in `text` can change."""
+async def _unaffected_partitions(table: StoredTable, statement: Mutate, text: str) -> frozenset[str]:
+    """Return the ids of the local partitions that none of the commands in `text` can change.
+
+    Their parts are not rewritten. ClickHouse 26.11: the setting `optimize_mutations_with_partition_pruning`.
+    """
     structure, run = table.structure, table.environment.workers.run
     key = structure.partition_key
     if not key.columns or statement.settings.get(PRUNING, "1").lower() in ("0", "false"):

@@ -81,7 +81,7 @@ async def without_session(server: ServerShare, statement: Mutate, schema: TableS
         for action in actions:
             drop_qualifiers(action, statement.database, statement.table, schema)
             if zone:
-                add_time_zone(action, zone, schema)
+                _add_time_zone(action, zone, schema)
         return replace(statement, commands=", ".join(map(to_sql, actions)))
 
     return await server.environment.workers.run("parse mutation", job)
@@ -158,10 +158,11 @@ def _check_deterministic(action: Node, command: MutationCommand) -> None:
 # --- time literals -------------------------------------------------------------------------------------------
 
 
-def add_time_zone(action: Node, zone: str, schema: TableSchema) -> None:
-    """Convert, in place, each string that is compared with or assigned to a time column that names no zone.
+def _add_time_zone(action: Node, zone: str, schema: TableSchema) -> None:
+    """Give the session's time zone to the mutation's time literals, because it runs later, without the session.
 
-    As in ClickHouse, every other expression uses the server's time zone.
+    Each string that is compared with or assigned to a time column that names no zone is converted in place. As in
+    ClickHouse, every other expression uses the server's time zone.
     """
     pairs = [(each["column_name"], each["children"][0]) for each in children(action, "update_assignments")]
     for node in in_scope(action):

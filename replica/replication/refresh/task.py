@@ -1,6 +1,8 @@
-"""When one view refreshes on this server (ClickHouse: RefreshTask.cpp, without coordination).
+"""Schedule and run the refreshes of one materialized view on this server.
 
 As in ClickHouse, nothing here is stored, so a view refreshes at once after a restart or ATTACH.
+
+ClickHouse: RefreshTask.cpp, without coordination; RefreshSchedule.cpp, CalendarTimeInterval.cpp.
 """
 
 from __future__ import annotations
@@ -122,9 +124,9 @@ class RefreshTask:
         if self._is_requested:
             return Status.RUNNING
         if self.failures and self.last_attempt_time is not None:
-            self.next_time = self.last_attempt_time + backoff_seconds(refresh, self.failures)
+            self.next_time = self.last_attempt_time + _backoff_seconds(refresh, self.failures)
         else:
-            self.next_time = self.slot + self._randomness * spread_seconds(refresh)
+            self.next_time = self.slot + self._randomness * _spread_seconds(refresh)
         if self._clock.now() < self.next_time:
             return Status.SCHEDULED
         slots = [other.slot for other in map(self._find, refresh.depends_on) if other is not None]
@@ -189,13 +191,13 @@ def completed_slot(refresh: Refresh, last: int, started: int, ended: int, *, req
     return slot if requested else max(slot, next_slot(refresh, last))
 
 
-def spread_seconds(refresh: Refresh) -> int:
+def _spread_seconds(refresh: Refresh) -> int:
     """Return the width of the window, centered on a slot, in which its refresh starts."""
     years, months = divmod(refresh.spread.months, 12)
     return (years * 365 + months * 28) * _DAY + refresh.spread.seconds
 
 
-def backoff_seconds(refresh: Refresh, failures: int) -> float:
+def _backoff_seconds(refresh: Refresh, failures: int) -> float:
     doubled = refresh.refresh_retry_initial_backoff_ms << min(failures - 1, 62)
     return max(1, min(doubled, refresh.refresh_retry_max_backoff_ms)) / 1000
 

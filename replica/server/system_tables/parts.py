@@ -106,7 +106,7 @@ _COLUMNS = Columns.parse("""
 # Every part is visible to every transaction: there are none (ClickHouse: Tx::PrehistoricTID, PrehistoricCSN).
 _NO_TRANSACTION = {"1": 1, "2": 1, "3": NO_UUID}
 
-RANGE_COLUMNS = frozenset(
+_RANGE_COLUMNS = frozenset(
     (
         *("min_date", "max_date", "min_time", "max_time"),
         *(f"{kind}_ttl_info.{field}" for kind in ("move", "recompression") for field in ("expression", "min", "max")),
@@ -119,12 +119,12 @@ _TICKS = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
 
 async def _rows(asked: Asked) -> list[Row]:
     found = [(table, part, _row(table, part)) for table in asked.tables for part in table.store.parts()]
-    if asked.columns is not None and RANGE_COLUMNS.isdisjoint(asked.columns):
+    if asked.columns is not None and _RANGE_COLUMNS.isdisjoint(asked.columns):
         return [row for _, _, row in found]
     rows: list[Row] = []
     for table, part, row in found:
         # `chsim parts` names no columns, and must list corrupted parts.
-        if (ranges := await ranges_of(table, part, strict=asked.columns is not None)) is not None:
+        if (ranges := await _ranges_of(table, part, strict=asked.columns is not None)) is not None:
             rows.append({**row, **ranges})
     return rows
 
@@ -213,8 +213,11 @@ PARTS = SystemTable(_COLUMNS, _rows)
 # --- columns that are computed from the rows -----------------------------------------------------------------
 
 
-async def ranges_of(table: StoredTable, part: StoredPart, *, strict: bool) -> Mapping[str, Any] | None:
-    """Return the values that are not 0 or empty, or None to leave out an inactive part that cannot be read.
+async def _ranges_of(table: StoredTable, part: StoredPart, *, strict: bool) -> Mapping[str, Any] | None:
+    """Return the part's `_RANGE_COLUMNS` that are not 0 or empty, or None to leave out an unreadable inactive part.
+
+    ClickHouse keeps them in the part's min-max index and `ttl.txt` (IMergeTreeDataPart.cpp, `getMinMaxDate`). Here
+    the part's rows are read, once, when a query first needs one of them.
 
     A corrupted part must not look as if it were from 1970: it raises ClickHouseError if `strict`, or else has NULLs.
     """
@@ -227,7 +230,7 @@ async def ranges_of(table: StoredTable, part: StoredPart, *, strict: bool) -> Ma
             part.ranges = ttl, await environment.workers.run("scan", job)
         except ClickHouseError as problem:
             if not strict:
-                return dict.fromkeys(RANGE_COLUMNS)
+                return dict.fromkeys(_RANGE_COLUMNS)
             if part.state is not PartState.ACTIVE:
                 return None
             raise type(problem)(

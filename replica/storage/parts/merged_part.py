@@ -90,7 +90,7 @@ def _merged_in_batches(
     sources = [batches_as_current(each, schema, codec, stored.names, rows) for each in files]
     merged = merge_batches(sources, stored.arrow_schema, structure.sorting_key, rows)
     count = sum(existing_rows(each, schema, codec) for each in files)
-    return build_large_part(regrouped(merged, BATCH_ROWS // 2), count, stored, codec, is_wide=is_wide)
+    return build_large_part(_regrouped(merged, BATCH_ROWS // 2), count, stored, codec, is_wide=is_wide)
 
 
 # --- merging in memory ---------------------------------------------------------------------------------------
@@ -148,7 +148,11 @@ class NotSorted(Exception):
 
 
 class _Source:
-    """`rows` have been read and not yet merged. Unless the source has `ended`, there are at least two."""
+    """One part during a merge in batches.
+
+    `rows` have been read and not yet merged. Unless the source has `ended`, there are at least two, because each step
+    leaves the last one for the next.
+    """
 
     def __init__(self, batches: Iterable[pa.Table], schema: pa.Schema, min_rows: int) -> None:
         self._batches = iter(batches)
@@ -169,13 +173,16 @@ class _Source:
 def merge_batches(
     sources: Sequence[Iterable[pa.Table]], schema: pa.Schema, key: Key, batch_rows: int
 ) -> Iterator[pa.Table]:
-    """Yield the merged rows of sources whose batches have about `batch_rows` rows. Raises NotSorted."""
+    """Yield the rows of `merge_rows`, in its order, while holding about one batch of each source.
+
+    The batches of the sources have about `batch_rows` rows. Raises NotSorted.
+    """
     left = [_Source(each, schema, batch_rows // 2) for each in sources]
     while left := [each for each in left if each.rows.num_rows]:
         yield _merge_step(_contributing(left, key), key)
 
 
-def regrouped(batches: Iterable[pa.Table], min_rows: int) -> Iterator[pa.Table]:
+def _regrouped(batches: Iterable[pa.Table], min_rows: int) -> Iterator[pa.Table]:
     """Join batches until each but the last has `min_rows` rows."""
     group: list[pa.Table] = []
     for batch in batches:

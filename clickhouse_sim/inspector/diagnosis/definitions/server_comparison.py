@@ -30,13 +30,16 @@ from clickhouse_sim.inspector.sources.targets import distributed_target
 from clickhouse_sim.inspector.syntax import terms
 from replica.protocol.plurals import listed
 
-REPLICATION_ON = "internal-replication-on"
+_REPLICATION_ON = "internal-replication-on"
 
 _NOT_SENT = {"ALIAS", "MATERIALIZED", "EPHEMERAL"}
 
 
 class ServerComparison:
-    """`misnamed` has the tables that `names` has found mixed up, which cannot be compared in any other way."""
+    """Finds the differences between the tables of servers.
+
+    `misnamed` has the tables that `names` has found mixed up, which cannot be compared in any other way.
+    """
 
     def __init__(self, catalog: Catalog, logs: Sequence[DdlLog], stuck_after: float) -> None:
         self._snapshot, self._catalog = catalog.snapshot, catalog
@@ -119,10 +122,10 @@ class ServerComparison:
                 self._skipped["the cluster of {}"].add(name)
             elif any(member.internal_replication < 0 for member in members):
                 self._skipped["internal_replication for {}"].add(name)
-            problems = list(cluster_problems(catalog, name, copy, cluster, target))
+            problems = list(_cluster_problems(catalog, name, copy, cluster, target))
             is_split = ".".join(target) in split
             if is_split or not catalog.comparable(target):  # that is reported, or intended
-                problems = [found for found in problems if found.kind != REPLICATION_ON]
+                problems = [found for found in problems if found.kind != _REPLICATION_ON]
             yield from self._unless_changing(problems, name, target)
 
     def _unless_changing(self, findings: list[Finding], *names: TableName) -> list[Finding]:
@@ -148,10 +151,13 @@ def _may_deliver(databases: list[Database], view: MissingView) -> bool:
 # --- a Distributed table and its cluster ---------------------------------------------------------------------
 
 
-def cluster_problems(
+def _cluster_problems(
     catalog: Catalog, name: TableName, own: Copy, cluster: str, target: TableName
 ) -> Iterator[Finding]:
-    """Check one server's Distributed table `own`. Each server has its own idea of the cluster."""
+    """Compare one server's Distributed table `own`, and its cluster, with the local tables that it reads and writes.
+
+    Each server has its own definition of the cluster, in system.clusters.
+    """
     members, copies, local = catalog.members(own.report, cluster), catalog.copies[target], ".".join(target)
     present = [(member, copies[member.report.name]) for member in members if member.report.name in copies]
 
@@ -181,7 +187,7 @@ def cluster_problems(
                 f"internal_replication is on {place}, but {local} is not replicated on {hosts}. Each insert is "
                 "written to only one of them."
             )
-            yield found(Severity.WARNING, REPLICATION_ON, evidence)
+            yield found(Severity.WARNING, _REPLICATION_ON, evidence)
 
     # Without system.clusters, as in a local cluster, every server with the table may get its rows.
     reached = [copy for _, copy in present] if "clusters" in own.report.rows else list(copies.values())
@@ -191,7 +197,11 @@ def cluster_problems(
 
 
 def _missing_tables(catalog: Catalog, members: list[Member], target: TableName) -> Iterator[str]:
-    """A replicated table that another server of the shard has, or that is detached, has a finding of its own."""
+    """Name the servers of the cluster that lack the local table.
+
+    A detached table is skipped, and so is a replicated one that another server of the shard has: each has a finding
+    of its own.
+    """
     tables = catalog.definitions[target]
     replicated = {each.shard for each in members if target in table_names(each.report, "replicas")}
     replicas = (replica for table in catalog.tables for replica in table.replicas if replica.table_name == target)
@@ -205,7 +215,10 @@ def _missing_tables(catalog: Catalog, members: list[Member], target: TableName) 
 
 
 def _missing_columns(catalog: Catalog, own: Copy, reached: list[Copy]) -> Iterator[str]:
-    """The server converts types, and the local table may have further columns."""
+    """Name the columns that the Distributed table sends and a local table lacks.
+
+    Types are not compared, because the server converts them. The local table may have further columns.
+    """
     declared = columns(own.query).items()
     sent = [name for name, text in declared if _NOT_SENT.isdisjoint(term.text for term in terms(text))]
     lacking: dict[str, list[Copy]] = defaultdict(list)

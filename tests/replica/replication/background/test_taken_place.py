@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from replica.protocol.znodes import TableZnodes
-from replica.replication.background.restart import TakenPlace
+from replica.replication.background.restart import OtherSession
 
 
 @pytest.mark.parametrize(
@@ -19,14 +19,14 @@ from replica.replication.background.restart import TakenPlace
     ],
 )
 def test_it_counts_down_from_when_the_session_was_seen_first(now: float, told: str) -> None:
-    place = TakenPlace(TableZnodes("/t").replica("r1"))
-    place.reason(0xA, 100.0, 30.0)
-    reason = place.reason(0xA, now, 30.0)
+    other = OtherSession(TableZnodes("/t").replica("r1"))
+    other.reason(0xA, 100.0, 30.0)
+    reason = other.reason(0xA, now, 30.0)
     assert told in reason
     assert "Replica /t/replicas/r1 appears to be already active: session 0xa holds is_active" in reason
 
 
 def test_another_session_counts_anew() -> None:
-    place = TakenPlace(TableZnodes("/t").replica("r1"))
-    place.reason(0xA, 100.0, 30.0)
-    assert "expires within 30 s" in place.reason(0xB, 125.0, 30.0)
+    other = OtherSession(TableZnodes("/t").replica("r1"))
+    other.reason(0xA, 100.0, 30.0)
+    assert "expires within 30 s" in other.reason(0xB, 125.0, 30.0)
