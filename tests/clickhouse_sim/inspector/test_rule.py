@@ -106,6 +106,15 @@ def diverged():
     return without_znodes(r1=[FIRST, SECOND], r2=[FIRST, part("2_0_0_0", 30, rows=3), part("2_1_1_0", 100, rows=4)])
 
 
+@pytest.mark.parametrize(("renamed", "is_safe"), [("1_0_0_0", True), ("1_1_1_0", False)])
+def test_a_restore_is_safe_once_the_older_namesake_in_detached_is_renamed(renamed, is_safe):
+    rule = Diagnosis(without_znodes(r1=[FIRST, directory("1_0_0_0", 5), directory("1_1_1_0", 5)])).rule
+    rename = Step(Type.RENAME_DETACHED, "r1", TABLE, renamed, f"ignored_{renamed}")
+    review = rule.review([rename, Step(Type.RESTORE_REPLICA, "r1", TABLE)])
+    doubt = "r1 would attach an older 1_0_0_0 from detached/, so this can lose rows."
+    assert review.losses == (() if is_safe else (doubt,))
+
+
 def test_diverged_replicas_are_compared_by_partition():
     found = cause(diverged())
     assert found.steps == ()
