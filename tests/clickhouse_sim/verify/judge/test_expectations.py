@@ -42,7 +42,7 @@ INSERT INTO local VALUES (1)
 @pytest.fixture(scope="module")
 def cluster():
     with ThrowawayCluster(2) as cluster:
-        cluster.sql(SCHEMA)
+        cluster.reset(schema=SCHEMA)
         cluster.sql("INSERT INTO local VALUES (2); CREATE TABLE only_r2 ENGINE = Memory AS SELECT 5 AS id", "r2")
         cluster.sql("INSERT INTO apart VALUES (2)", "r2")
         cluster.wait_until_synced()

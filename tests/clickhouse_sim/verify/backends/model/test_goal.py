@@ -16,7 +16,7 @@ COUNT = "SELECT uniqExact(id) FROM t"
 def cluster(monkeypatch):
     monkeypatch.setattr(goal, "_results", {})
     with ThrowawayCluster(2) as cluster:
-        cluster.sql(SCHEMA)
+        cluster.reset(schema=SCHEMA)
         cluster.sql("INSERT INTO t VALUES (1, 1)", "r1")
         cluster.sql("INSERT INTO t VALUES (1, 2)", "r2")
         yield cluster

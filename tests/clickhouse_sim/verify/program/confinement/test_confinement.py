@@ -269,8 +269,7 @@ sql("TRUNCATE TABLE events")
 retry(BATCHES[0])
 """
     (tmp_path / "schema.sql").write_text(TABLE)
-    with ThrowawayCluster() as other:
-        other.sql(TABLE)
+    with ThrowawayCluster(schema=tmp_path / "schema.sql") as other:
         other.sql("INSERT INTO events (id) SELECT number FROM numbers(1000)")
         (tmp_path / ".env").write_text(f"CLICKHOUSE_URL={other.url}")
         command = [sys.executable, "-c", PRELUDE + program]
