@@ -1,11 +1,11 @@
-"""The blocking client of a server's Flight endpoint, as used by the command line."""
+"""The blocking client of a server's Flight endpoint, for the command line and for other servers."""
 
 from __future__ import annotations
 
 import json
 import queue
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, wait
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -89,9 +89,8 @@ class EndpointClient:
         return list(map(json.loads, self._action(" ".join(["command", *CAUSES.get()]), command_json.encode())))
 
     def _action(self, name: str, body: bytes = b"") -> list[bytes]:
-        with received_as_clickhouse_errors(self._address, self._name):
-            results = _interruptibly(lambda: list(self._client.do_action(flight.Action(name, body), self._bounded())))
-            return [result.body.to_pybytes() for result in results]
+        results = self._call(lambda: list(self._client.do_action(flight.Action(name, body), self._bounded())))
+        return [result.body.to_pybytes() for result in results]
 
     def _check_version(self) -> None:
         if self._is_version_checked:
@@ -129,8 +128,7 @@ class EndpointClient:
             request["enough_rows"] = enough_rows
         ticket = _request_bytes(request)
         self._check_version()
-        with received_as_clickhouse_errors(self._address, self._name):
-            return _interruptibly(lambda: self._client.do_get(flight.Ticket(ticket), self._bounded()).read_all())
+        return self._call(lambda: self._client.do_get(flight.Ticket(ticket), self._bounded()).read_all())
 
     @contextmanager
     def insert(
@@ -148,22 +146,60 @@ class EndpointClient:
         finally:
             insert.close()
 
-    def exchange(self, request: bytes) -> Iterator[bytes]:
-        """Yield the metadata messages with which the server responds to a request. See `client/query.py`."""
-        descriptor = flight.FlightDescriptor.for_command(request)
+    @contextmanager
+    def exchange(self, request: Mapping[str, Any]) -> Iterator[Exchange]:
+        """Open a call with messages in both directions, and cancel it after the `with` block."""
+        descriptor = flight.FlightDescriptor.for_command(json.dumps(request).encode())
         self._check_version()
+        writer, reader = self._call(lambda: self._client.do_exchange(descriptor, call_options(self._secret)))
+        try:
+            yield Exchange(writer, reader, self._call)
+        finally:
+            reader.cancel()
+            with suppress(pa.ArrowException, OSError):  # it repeats the call's error; unclosed, it logs it
+                writer.close()
+
+    def _call(self, call: Callable[[], T]) -> T:
         with received_as_clickhouse_errors(self._address, self._name):
-            writer, reader = _interruptibly(lambda: self._client.do_exchange(descriptor, call_options(self._secret)))
-            try:
-                while (chunk := _interruptibly(lambda: next(reader, None))) is not None:
-                    yield chunk.app_metadata.to_pybytes()
-            finally:
-                reader.cancel()
-                with suppress(pa.ArrowException, OSError):  # it repeats the call's error; unclosed, it logs it
-                    writer.close()
+            return _interruptibly(call)
 
     def _bounded(self) -> flight.FlightCallOptions:
         return call_options(self._secret, self._seconds)
+
+
+class Exchange:
+    """The client's end of a Flight exchange. Methods raise as those of `EndpointClient`, but never time out."""
+
+    def __init__(
+        self,
+        writer: flight.FlightStreamWriter,
+        reader: flight.FlightStreamReader,
+        call: Callable[[Callable[[], Any]], Any],
+    ) -> None:
+        self._writer = writer
+        self._reader = reader
+        self._call = call
+        self._has_schema = False
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Yield the server's messages until it ends the call."""
+        while (chunk := self._call(lambda: next(self._reader, None))) is not None:
+            yield chunk.app_metadata.to_pybytes()
+
+    def send(self, message: bytes) -> None:
+        self._write(self._writer.write_metadata, message)
+
+    def send_block(self, block: pa.Table) -> None:
+        """Raises LimitExceeded without sending anything. All blocks must have one schema."""
+        batch = _as_one_batch(block)
+        if not self._has_schema:
+            self._write(self._writer.begin, batch.schema)
+            self._has_schema = True
+        self._write(self._writer.write_batch, batch)
+
+    def _write(self, write: Callable[[T], None], value: T) -> None:
+        with suppress(ClickHouseError):  # a write fails once the call has ended, and the next read has the reason
+            self._call(lambda: write(value))
 
 
 class Insert:
@@ -205,11 +241,6 @@ class Insert:
             raise LogicalError("this insert has ended; begin another one for more blocks")
         if not block.schema.equals(self._schema):
             raise TypeMismatch(f"a block of ({block.schema}) cannot be sent in an insert of ({self._schema})")
-        if block.nbytes > MAX_BLOCK_BYTES:
-            raise LimitExceeded(
-                f"The block was not sent: it has {block.nbytes:,} bytes, and the limit is {MAX_BLOCK_BYTES:,}. "
-                "Insert smaller blocks, for example with --block-rows"
-            )
         self._blocks.put(_as_one_batch(block))
         self._over = True  # until the response: a caller that stops waiting abandons the insert
         answer = self._answer()
@@ -289,6 +320,12 @@ def _interruptibly(call: Callable[[], T]) -> T:
 
 
 def _as_one_batch(block: pa.RecordBatch | pa.Table) -> pa.RecordBatch:
+    """Raises LimitExceeded if the block does not fit into a message."""
+    if block.nbytes > MAX_BLOCK_BYTES:
+        raise LimitExceeded(
+            f"The block was not sent: it has {block.nbytes:,} bytes, and the limit is {MAX_BLOCK_BYTES:,}. "
+            "Insert smaller blocks, for example with --block-rows"
+        )
     if isinstance(block, pa.RecordBatch):
         return block
     batches = block.combine_chunks().to_batches()

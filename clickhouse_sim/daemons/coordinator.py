@@ -8,7 +8,7 @@ from pathlib import Path
 
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import write_ready
-from clickhouse_sim.daemons.ports import free_port
+from clickhouse_sim.daemons.ports import require_free
 from clickhouse_sim.daemons.process_log import log_to_stderr, noting_full_disk
 from coordinator.service import server
 from coordinator.service.journal_files import JournalDamaged, JournalInUse
@@ -27,9 +27,10 @@ def serve(listen: tuple[str, int], folder: Path, tick_ms: int) -> None:
         write_ready(folder, endpoint=address)
         logging.getLogger(__name__).info("serving on %s", address)
 
-    port = free_port(*listen)
+    host, port = listen
+    require_free(host, port)
     try:
         with noting_full_disk(folder):
-            asyncio.run(server.serve(f"{listen[0]}:{port}", folder / "journal", tick_ms=tick_ms, on_ready=on_ready))
+            asyncio.run(server.serve(f"{host}:{port}", folder / "journal", tick_ms=tick_ms, on_ready=on_ready))
     except (JournalInUse, JournalDamaged) as problem:
         raise ClusterError(str(problem)) from None

@@ -12,14 +12,13 @@ from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 
 
-def free_port(host: str, port: int) -> int:
-    """The port, or for 0 any, if it can be listened on at this moment. Raises ClusterError, which says what to do."""
+def require_free(host: str, port: int) -> None:
+    """Raise a ClusterError with the next step if the address cannot be listened on. Port 0 stands for any."""
     try:
         family, kind, protocol, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
         with socket.socket(family, kind, protocol) as listener:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             listener.bind(address)
-            return int(listener.getsockname()[1])
     except OSError as problem:
         if problem.errno == errno.EADDRINUSE:
             raise ClusterError(

@@ -17,10 +17,10 @@ from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.access.secret import exposure_warning, secret_from
 from clickhouse_sim.cluster.folder import ClusterFolder, hold, write_ready
 from clickhouse_sim.daemons.flight_peers import FlightPeers
-from clickhouse_sim.daemons.ports import ddl_port, free_port
+from clickhouse_sim.daemons.ports import ddl_port, require_free
 from clickhouse_sim.daemons.process_host import ProcessHost, SiblingFolders
 from clickhouse_sim.daemons.process_log import log_to_stderr, noting_full_disk
-from clickhouse_sim.endpoints.flight_queries import QueryEndpoint
+from clickhouse_sim.endpoints.flight.endpoint import ScriptEndpoint
 from clickhouse_sim.endpoints.http.listener import HttpListener
 from clickhouse_sim.endpoints.native.listener import NativeListener
 from clickhouse_sim.endpoints.peers import asked_native, listed_peers, native_in_folder, peers_in_folder
@@ -33,7 +33,7 @@ from clickhouse_sim.sql.execute.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.query.mirror.server_zone import use_server_zone
 from clickhouse_sim.sql.query.view_select import ViewEngine
 from clickhouse_sim.sql.servers import Member
-from clickhouse_sim.sql.session.context import cli_profile, network_profile
+from clickhouse_sim.sql.session.context import network_profile
 from coordinator.clients.kazoo_client import KazooCoordinator
 from coordinator.primitives.addresses import split_address
 from replica.api.errors import ClickHouseError, CorruptedData, UnknownFormatVersion
@@ -125,10 +125,9 @@ async def _serve(options: ReplicaOptions) -> None:
         _log.warning("%s", warning)
     http = HttpListener(options.folder, options.http, insecure=options.http_insecure)
     native = NativeListener(options.folder, options.native, insecure=options.native_insecure)
-    port = free_port(*options.listen)  # other replicas are told it before the endpoint listens on it
+    require_free(*options.listen)
     workers, merge_workers = (ThreadWorkers(os.cpu_count() or 1) for _ in range(2))
 
-    # --- the server plugs in here ---
     # A cancelled fetch holds its thread a little longer than its slot.
     transfer = _KnownTransfer(
         host,
@@ -144,6 +143,8 @@ async def _serve(options: ReplicaOptions) -> None:
     injector = Injector(ProcessHost(parts), environment.coordinator)
     environment = replace(environment, merge_workers=merge_workers, fault_points=injector)
     topology = _topology(options)
+    endpoint = ScriptEndpoint(options.configured, *options.listen, secret)
+    port = endpoint.port
     config = ServerConfig(
         options.name,
         options.shard,
@@ -154,9 +155,9 @@ async def _serve(options: ReplicaOptions) -> None:
         native_port=split_address(native.address).port,
     )
     server = Server(environment, config)
-    endpoint = QueryEndpoint(server, host, port, secret)
+    endpoint.attach(server)
     service = _service(options, server, endpoint, port, injector)
-    endpoint.accept_queries(service.servers, cli_profile(options.configured))
+    endpoint.accept_scripts(service)
     server.ddl_queue.start(DispatchedStatements(service.servers, service.profile))
     running = asyncio.create_task(server.run())
     started = asyncio.create_task(_wait_until_ready(server))

@@ -9,9 +9,8 @@ from contextlib import contextmanager, suppress
 
 from clickhouse_sim.sql.execute.progress import Progress
 from clickhouse_sim.sql.session.cancellation import Cancellation
-from replica.api.commands import ReportQuery
 from replica.api.errors import QueryWithSameIdIsAlreadyRunning, TooManySimultaneousQueries
-from replica.storage.telemetry.query_log import QueryLog
+from replica.storage.telemetry.query_log import QueryLog, QueryReport
 
 _REPLACE_SECONDS = 5.0  # replace_running_query_max_wait_ms
 _MAX_POSTED = 32  # reports that wait for a reader of the log before they wake the event loop
@@ -64,7 +63,7 @@ class RunningQueries:
                 del self._running[query_id]
                 self._ended.notify_all()
 
-    def _report(self, query: ReportQuery, progress: Progress) -> None:
+    def _report(self, query: QueryReport, progress: Progress) -> None:
         if self._log:
             log, loop = self._log
             if log.post(query, progress) >= _MAX_POSTED:

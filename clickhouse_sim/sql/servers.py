@@ -1,4 +1,4 @@
-"""What the dispatcher needs from replicas. The CLI reaches them over Flight; an endpoint calls its own directly."""
+"""What the dispatcher needs from servers. It calls its own directly, and the others over Flight."""
 
 from __future__ import annotations
 

@@ -9,13 +9,12 @@ import math
 import os
 import socket
 import threading
-from collections.abc import Callable, Container, Coroutine, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, closing, nullcontext
+import uuid
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing
 from dataclasses import replace
 from functools import partial
 from typing import Any, Self, TypeVar
-
-import pyarrow as pa
 
 from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.access.http_guard import HttpGuard
@@ -32,20 +31,16 @@ from clickhouse_sim.faults.catalog import Effect, fault_named
 from clickhouse_sim.faults.injector import is_outage
 from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.formats.text import UndecodableText
-from clickhouse_sim.sql.execute.dispatch import Dispatcher
-from clickhouse_sim.sql.execute.progress import Progress, Summary, reported
-from clickhouse_sim.sql.execute.request import StatementObserver
-from clickhouse_sim.sql.execute.results import ExecutedOnCluster, PendingInsert
+from clickhouse_sim.sql.execute.request import Request, StatementObserver, run_request, script_statements
 from clickhouse_sim.sql.query.mirror.server_zone import holding_server_zone
-from clickhouse_sim.sql.query.results.result import QueryResult
-from clickhouse_sim.sql.servers import BlockSink, Servers
-from clickhouse_sim.sql.session.context import CLI, Context, Profile, cli_profile, network_profile
+from clickhouse_sim.sql.servers import Servers
+from clickhouse_sim.sql.session.cancellation import Cancellation
+from clickhouse_sim.sql.session.context import cli_profile, network_profile
 from clickhouse_sim.sql.session.session import Session
-from clickhouse_sim.sql.statements.create.functions import stored_functions
-from clickhouse_sim.sql.statements.parse import Parsed, parse_script
 from clickhouse_sim.sql.text.table_name import parse_table_name
 from clickhouse_sim.throwaway.replica_host import ReplicaHost, ServerFactory, owned_task
 from clickhouse_sim.throwaway.replica_set import HostServers, ReplicaSet
+from clickhouse_sim.throwaway.script import parsed_script, run_parsed, run_script
 from clickhouse_sim.throwaway.selector import PacedSelector
 from clickhouse_sim.throwaway.stored_schema import (
     StoredSchema,
@@ -54,11 +49,19 @@ from clickhouse_sim.throwaway.stored_schema import (
     schema_profile,
     storable,
 )
-from replica.api.commands import ArmFault
-from replica.api.errors import BadArguments, ClickHouseError, KeeperException, TimeoutExceeded
+from replica.api.commands import ArmFault, ListTables
+from replica.api.errors import (
+    BadArguments,
+    ClickHouseError,
+    KeeperException,
+    TimeoutExceeded,
+    UnknownDatabase,
+    UnknownTable,
+)
 from replica.api.fault_points import ConnectionDropped
 from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.macros import ConfiguredNames
+from replica.protocol.plurals import listed
 from replica.server.service.server import Server
 from replica.storage.runtime.workers import ThreadWorkers
 
@@ -70,6 +73,7 @@ _DELAY_SECONDS = 5.0  # these three are the defaults of `chsim verify`
 _OUTAGE_ATTEMPTS = 10
 _LONG_OUTAGE_ATTEMPTS = 100
 _LAG_SECONDS = 60.0  # longer than a test, and shorter than ClickHouse's timeouts
+_NAMED_TABLES = 3
 _MOST_STORED = 16
 _STORED: dict[tuple[str, str], StoredSchema] = {}  # the least recently used first
 _STORING = threading.Lock()
@@ -169,13 +173,26 @@ class ThrowawayCluster:
         return sum(each.queries.count for each in list(self._services.values()))
 
     def sql(self, text: str, replica: str | None = None) -> list[tuple[Any, ...]]:
-        """Run statements as `chsim sql` does, and return the rows of the last query.
+        """Run statements in one session, and return the rows of the last query.
 
-        Without `replica`, DDL runs on all running replicas, and other statements on the one behind `url`.
+        They run on `replica`, by default the one behind `url`, with the defaults and refusals of any other client.
+        DDL therefore needs ON CLUSTER to reach the other replicas. Only the faults of an insert's protocol apply.
         """
-        return run_script(
-            text, partial(self.servers, replica), pinned=replica is not None, is_logged=True, profile=self._profile
-        )
+        session = Session(network_profile(self._settings.clickhouse_version, self.topology.configured))
+        rows: list[tuple[Any, ...]] = []
+        for statement in script_statements(text, session, self.servers(replica)):
+            service = self.call(self._service_of(replica))
+            source, query_id = statement.with_data.encode(errors="surrogateescape"), str(uuid.uuid4())
+            try:
+                with service.queries.register(query_id, Cancellation()) as progress:
+                    request = Request(io.BytesIO(source), query_id=query_id, progress=progress)
+                    response = run_request(request, session, service.servers)
+                    if response.rows is not None and response.is_read_only:
+                        rows = list(response.rows.answer().rows)
+                        progress.summary.result_rows = len(rows)
+            except (UnknownTable, UnknownDatabase) as error:
+                raise type(error)(error.message + _missing_tables(service.servers)) from None
+        return rows
 
     def inject(
         self,
@@ -271,9 +288,7 @@ class ThrowawayCluster:
         stored = StoredSchema(is_whole=True) if schema is None else self._stored(schema, refreshes)
         self._restart(make_server, stored.state)
         if schema is not None and not stored.is_whole:
-            run_script(
-                schema, self.servers, pinned=False, omitted=stored.positions, profile=schema_profile(self._profile)
-            )
+            run_script(schema, self.servers, omitted=stored.positions, profile=schema_profile(self._profile))
             if self._schema is not None:
                 self.wait_until_synced()
 
@@ -305,9 +320,9 @@ class ThrowawayCluster:
         for host in self.replicas.running.values():
             host.server.views.refreshes = refreshes
         profile = schema_profile(self._profile)
-        script = parse_script(schema, _context(Session(profile), self.servers))
+        script = parsed_script(schema, Session(profile), self.servers)
         leading = storable(script, refreshes=refreshes)
-        _execute(leading, Session(profile), self.servers, pinned=False)
+        run_parsed(leading, Session(profile), self.servers)
         if (state := self.call(self.replicas.store())) is None:
             return StoredSchema()
         positions = {position for position, each in enumerate(leading) if not changes_context(each)}
@@ -381,6 +396,9 @@ class ThrowawayCluster:
     async def _service(self, name: str | None, client: object = None) -> Service:
         if self.replicas.before_request:
             await self.replicas.before_request()
+        return await self._service_of(name, client)
+
+    async def _service_of(self, name: str | None, client: object = None) -> Service:
         host = await self.replicas.route(name, client)
         if host not in self._services:
             for ended in self._services.keys() - self.replicas.hosts:
@@ -448,55 +466,18 @@ def _url(listener: socket.socket) -> str:
     return f"http://{LOOPBACK}:{listener.getsockname()[1]}"
 
 
-def run_script(
-    text: str,
-    servers: Callable[[], Servers],
-    *,
-    pinned: bool,
-    is_logged: bool = False,
-    omitted: Container[int] = (),
-    profile: Profile = CLI,
-) -> list[tuple[Any, ...]]:
-    """Run statements in one session and return the rows of the last query. `servers` routes each statement.
-
-    `is_logged` adds the statements to system.processes and system.query_log, which takes a thread. See
-    `parse_script` for `omitted`.
-    """
-    session = Session(profile)
-    script = parse_script(text, _context(session, servers), omitted)
-    return _execute(script, session, servers, pinned=pinned, is_logged=is_logged)
-
-
-def _context(session: Session, servers: Callable[[], Servers]) -> Context:
-    return replace(session.context, functions=lambda: stored_functions(servers()))
-
-
-def _execute(
-    script: Sequence[Parsed],
-    session: Session,
-    servers: Callable[[], Servers],
-    *,
-    pinned: bool,
-    is_logged: bool = False,
-) -> list[tuple[Any, ...]]:
-    rows = []
-    for parsed in script:
-        routed = servers()
-        with reported(parsed, routed) if is_logged else nullcontext((parsed, Progress())) as (statement, progress):
-            dispatcher = Dispatcher(routed, session, io.BytesIO(), progress.cancellation, pinned=pinned)
-            with closing(dispatcher.execute(statement)) as results:
-                for result in results:
-                    if isinstance(result, QueryResult):
-                        rows = list(result.answer().rows)
-                        progress.summary.result_rows = len(rows)
-                    elif isinstance(result, PendingInsert):
-                        result.run(partial(_send, progress.summary))
-                    elif isinstance(result, ExecutedOnCluster):
-                        result.check()
-    return rows
-
-
-def _send(summary: Summary, sink: BlockSink, block: pa.Table) -> None:
-    if error := sink.send(block).failure():
-        raise error
-    summary.add_written(block)
+def _missing_tables(servers: Servers) -> str:
+    """Return a hint if another replica has a table that the local one lacks, and otherwise an empty string."""
+    tables = {}
+    for member in servers.members():
+        if member.address:
+            with servers.connect(member) as replica:
+                tables[member.name] = {f"{row['database']}.{row['name']}" for row in replica.execute(ListTables())}
+    local = servers.local().name
+    for name, theirs in tables.items():
+        if missing := sorted(theirs - tables.get(local, theirs)):
+            return (
+                f"\n{local} lacks {listed(missing, _NAMED_TABLES)}, which {name} has. DDL runs on one replica unless "
+                "you write ON CLUSTER, as in CREATE TABLE t ON CLUSTER default (…)"
+            )
+    return ""

@@ -181,15 +181,15 @@ def test_start_gives_up_at_last(served_cluster: Any, monkeypatch: pytest.MonkeyP
         writable.wait_until_writable(Cluster(served_cluster.folder), "r1")
 
 
-def test_read_only_tables_are_grouped_by_reason(monkeypatch):
+def test_read_only_tables_are_grouped_by_reason(served_cluster, monkeypatch):
     reasons = {"a": "x", "b": "y", "c": "x", "d": "x", "e": "x", "f": "", "g": "x"}
     rows = [
         {"database": "db", "table": name, "is_readonly": bool(why), "zookeeper_exception": why}
         for name, why in reasons.items()
     ]
     monkeypatch.setattr(writable, "system_rows", lambda *_: rows)
-    monkeypatch.setattr(writable, "_startup_phases", lambda *_: {})
-    assert writable._by_reason(writable._readonly_tables("r1", "")) == "db.a, db.c, db.d and 2 more: x; db.b: y"
+    replica = Cluster(served_cluster.folder).chosen_replica("r1")
+    assert writable._by_reason(writable._readonly_tables(*replica)) == "db.a, db.c, db.d and 2 more: x; db.b: y"
 
 
 def test_a_stopped_cluster_is_started_with_up(served_cluster):

@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.definition.sql_engine.engine import ENGINE
+from tests.support.cli_cluster import CliCluster
 
 CREATE = (
     "CREATE TABLE t (p Int32, k Int32, v Int64, m Int64 MATERIALIZED v * 2) "
@@ -40,7 +40,7 @@ def reference():
 )
 def test_rows_equal_the_engines(reference, seed, engine):
     random = Random(seed)
-    with ThrowawayCluster(2) as cluster:
+    with CliCluster(2) as cluster:
         cluster.sql(CREATE.format(engine=engine))
         reference.query(CREATE.format(engine="MergeTree"))
         for change in random.sample(CHANGES * 2, 2 * len(CHANGES)):

@@ -1,7 +1,7 @@
 """The dispatcher on real replicas. Queries are compared with the engine's own MergeTree tables."""
 
 import io
-from contextlib import closing
+from functools import partial
 
 import pytest
 from clickhouse_driver import Client
@@ -9,14 +9,15 @@ from prompt_toolkit.application import create_app_session
 from prompt_toolkit.input import create_pipe_input
 from prompt_toolkit.output import DummyOutput
 
-from clickhouse_sim.cli.actions.servers import FlightServers
-from clickhouse_sim.cli.actions.shell import completion_words, run_shell
-from clickhouse_sim.cli.actions.sql import SqlClient
+from clickhouse_sim.cli.actions.shell import ShellSession, run_shell
 from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
-from clickhouse_sim.endpoints.peers import asked_native
+from clickhouse_sim.endpoints.peers import asked_native, peers_in_folder
+from clickhouse_sim.endpoints.servers import EndpointServers
 from clickhouse_sim.sql.execute.request import Request, run_request
+from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.session.session import Session
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.engine import SqlEngine
@@ -125,7 +126,9 @@ def send(folder):
     session = Session()
 
     def send(sql, replica="r1", **fields):
-        with closing(FlightServers(Cluster(ClusterFolder(folder)), replica)) as servers:
+        name, address = Cluster(ClusterFolder(folder)).chosen_replica(replica)
+        with EndpointClient(address) as client:
+            servers = EndpointServers(Member(name, address), client, partial(peers_in_folder, folder, name))
             response = run_request(Request(io.BytesIO(sql.encode()), **fields), session, servers)
             return b"".join(response.chunks).decode("utf-8", "surrogateescape")
 
@@ -246,5 +249,5 @@ def test_the_shell_keeps_its_session_and_survives_errors(folder, capsys):
     assert printed.out == '{"id":2,"s":"a;\\nb"}\n'
     assert "UNKNOWN_IDENTIFIER" in printed.err
     assert "FROM ids;" in (folder / "sql_history").read_text()
-    words = completion_words(SqlClient(folder, None, Renderer("jsonl"), io.BytesIO))
+    words = ShellSession(Cluster(ClusterFolder(folder)), None).completion_words()
     assert {"orders", "`$a`", "SELECT", "toYYYYMM", "insert_quorum"} <= set(words)

@@ -26,7 +26,7 @@ from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from clickhouse_sim.sql.query.view_select import ViewEngine
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.session.context import CLI, Profile
-from clickhouse_sim.throwaway.cluster import run_script
+from clickhouse_sim.throwaway.script import run_script
 from coordinator.api import Session
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
@@ -213,7 +213,7 @@ class Cluster:
     async def sql(self, text: str, replica: str | None = None, profile: Profile = CLI) -> list[tuple[Any, ...]]:
         """Run statements as `chsim sql` does. Without `replica`, DDL runs everywhere and the rest on the first."""
         servers = _Servers(self, replica or next(iter(self.replicas)))
-        return await in_greenlet(partial(run_script, text, lambda: servers, pinned=bool(replica), profile=profile))
+        return await in_greenlet(partial(run_script, text, lambda: servers, profile, pinned=bool(replica)))
 
     # --- waiting ---------------------------------------------------------------------------------------------
 

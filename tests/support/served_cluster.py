@@ -9,16 +9,25 @@ import threading
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 import pytest
 from click.testing import CliRunner, Result
 
+from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.processes import ProcessId, start_of
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
+from clickhouse_sim.endpoints.flight.endpoint import ScriptEndpoint
+from clickhouse_sim.endpoints.peers import peers_in_folder
+from clickhouse_sim.endpoints.running_queries import RunningQueries
+from clickhouse_sim.endpoints.servers import EndpointServers, LocalReplica
+from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.sql.servers import Member
+from clickhouse_sim.sql.session.context import cli_profile
 from clickhouse_sim.throwaway.replica_host import ReplicaHost, owned_task
 from clickhouse_sim.throwaway.replica_set import ReplicaSet
 from coordinator.api import Session
@@ -27,7 +36,8 @@ from coordinator.clients.local_client import LocalCoordinator
 from coordinator.service.server import CoordinatorServer
 from replica.api.causes import CAUSES
 from replica.definition.metadata.settings import ServerSettings
-from replica.server.service.flight_endpoint import Endpoint
+from replica.protocol.configured import Configured
+from replica.protocol.topology import Topology
 from replica.server.service.server import Server, ServerConfig
 from replica.storage.runtime.environment import Environment
 from replica.storage.runtime.workers import ThreadWorkers
@@ -97,7 +107,7 @@ class ServedCluster:
         self.servers: dict[str, Server] = {}
         self.run = loop.run
         self._links: dict[str, _Link] = {}
-        self._endpoints: list[Endpoint] = []
+        self._endpoints: list[ScriptEndpoint] = []
         self.run(self._start(workers))
 
     def chsim(self, *arguments: str, stdin: str | None = None) -> Result:
@@ -107,6 +117,13 @@ class ServedCluster:
         result = self.chsim(*arguments)
         assert result.exit_code == 0, result.stderr
         return [json.loads(line) for line in result.stdout.splitlines()]
+
+    def configure(self, configured: Configured) -> None:
+        """Change the configuration of the folder and of the replicas' scripts, as `chsim up --config` would."""
+        topology = replace(Topology.one_shard(["r1", "r2"]), configured=configured)
+        self.folder.write_settings(replace(self.folder.settings(), layout=topology.record()))
+        for endpoint in self._endpoints:
+            endpoint._profile = cli_profile(configured)
 
     def tables(self, name: str) -> list[str]:
         """Return the names of a replica's tables."""
@@ -152,8 +169,14 @@ class ServedCluster:
         self._replicas = ReplicaSet(("r1", "r2"), ServerSettings(), workers, self._make_server)
         await self._replicas.heal()
         for name, host in self._replicas.running.items():
-            self._endpoints.append(Endpoint(_Hosted(host)))
-            _write_running(self.folder, name, f"127.0.0.1:{self._endpoints[-1].port}")
+            self._endpoints.append(endpoint := ScriptEndpoint(Configured()))
+            member, server = Member(name, f"127.0.0.1:{endpoint.port}"), _Hosted(host)
+            peers = partial(peers_in_folder, self.folder.root, name)
+            servers = EndpointServers(member, LocalReplica(server, endpoint.answer), peers)
+            queries = RunningQueries(ServerSettings().max_concurrent_queries, host.server.queries)
+            endpoint.attach(server)
+            endpoint.accept_scripts(Service(servers, Credentials.configured(), queries, endpoint.answer))
+            _write_running(self.folder, name, member.address)
 
     def _make_server(self, environment: Environment, config: ServerConfig) -> Server:
         coordinator = KazooCoordinator(self.zookeeper) if self.zookeeper else environment.coordinator

@@ -119,10 +119,10 @@ def _ids(request: FileInsert, structure: TableStructure) -> Iterator[tuple[int, 
     is_columnar = format_of(request.file, request.reading) in ("parquet", "arrow")
     try:
         for number, block in enumerate(request.blocks(structure.schema)):
-            if not request.options.insert_deduplication_token:
+            if not request.token:
                 for name, reason in differences_from_clickhouse(block, structure.schema, is_columnar=is_columnar):
                     warn_once(f"ClickHouse may compute other ids because of column {name!r}: {reason}. Use --token.")
-            for each in ids_of_block(structure, block, number, request.options.insert_deduplication_token):
+            for each in ids_of_block(structure, block, number, request.token):
                 yield number, each
     except ClickHouseError as error:
         raise type(error)(f"{request.source}: {error.message}") from None

@@ -19,9 +19,8 @@ from pathlib import Path
 import click
 import pyarrow as pa
 
-from clickhouse_sim.cli.actions.insert import FileInsert, require_usable
-from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration
-from clickhouse_sim.cli.actions.table_everywhere import create_everywhere, use_existing_table
+from clickhouse_sim.cli.actions.insert import FileInsert, adopt_configuration, require_usable
+from clickhouse_sim.cli.actions.new_table import create_table, use_existing_table
 from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
@@ -30,6 +29,8 @@ from clickhouse_sim.formats.files import STDIN, format_of, parsed_blocks
 from clickhouse_sim.formats.inference.columns import infer_schema
 from clickhouse_sim.formats.spool import Spool
 from clickhouse_sim.sql.query.sources.sources import SYSTEM
+from clickhouse_sim.sql.session.context import Profile
+from clickhouse_sim.sql.session.query_settings import checked_settings, insert_options
 from clickhouse_sim.sql.statements.create.inferred_table import InferredTable
 from clickhouse_sim.sql.text.table_name import parse_table_name
 from clickhouse_sim.terminal.standard_streams import standard_input
@@ -37,7 +38,6 @@ from replica.api.commands import InsertOptions
 from replica.api.errors import ClickHouseError, IllegalColumn, IllegalTypeOfArgument, reporting_full_tmpdir
 from replica.definition.metadata.clauses import qualified
 from replica.definition.sql_engine.syntax import parse_expressions, to_sql
-from replica.protocol.configured import DEFAULT_USER
 from replica.protocol.quoting import backquote_if_needed
 from replica.schema import TableSchema
 
@@ -53,8 +53,9 @@ def ensure_table(
     """
     require_usable(request)
     cluster = Cluster(ClusterFolder(folder))
-    profile = adopt_configuration(cluster.folder).profile_of(DEFAULT_USER)
-    database, name = parse_table_name(request.table, profile.database)
+    profile = adopt_configuration(cluster.folder)
+    database, name = parse_table_name(request.table, profile.of_user.database)
+    options = _insert_options(request, profile)
     if not name or not name.isprintable() or database == SYSTEM:
         raise click.UsageError(f"Cannot create a table named {request.table!r}: choose another name.")
     notes: list[str] = []
@@ -64,9 +65,8 @@ def ensure_table(
         notes.append(sentence)
 
     with ExitStack() as stack:
-        servers = stack.enter_context(closing(FlightServers(cluster, replica)))
         with _creation_lock(folder):
-            exists = use_existing_table(database, name, cluster, servers)
+            exists = use_existing_table(database, name, cluster, replica)
         if not exists:
             request = stack.enter_context(_rereadable(request))
             blocks = stack.enter_context(closing(Spool()))
@@ -76,18 +76,28 @@ def ensure_table(
                 partition_key = _key_sql("--partition-by", partition_by, schema)
                 table = InferredTable(database, name, schema, sorting_key, partition_key)
                 for block in _parsed(request, schema):
-                    _check_keys(block, table, request.options)
+                    _check_keys(block, table, options)
                     blocks.add(block)
             with _creation_lock(folder):
-                exists = use_existing_table(database, name, cluster, servers)
+                exists = use_existing_table(database, name, cluster, replica)
                 if not exists:
-                    create_everywhere(table, cluster, servers)
+                    create_table(table, cluster, replica, profile)
                     request = replace(request, parsed=blocks)
         if notes and not exists:  # a corrected file would otherwise be added to these rows
             narrate(f"To load the file differently, first run DROP TABLE {qualified(database, name)} SYNC.")
         if exists and (order_by or partition_by):
             narrate("The table keeps its keys: --order-by and --partition-by apply only to a new table.")
         yield request
+
+
+def _insert_options(request: FileInsert, profile: Profile) -> InsertOptions:
+    """Return the options that the replica will apply, so that a file which they refuse leaves no table."""
+    if not (profile.of_user.settings or profile.of_user.has_constraints):
+        return insert_options({**profile.settings, **request.settings})  # without starting the SQL engine
+    from clickhouse_sim.sql.session.session import ContextChange, Session
+    from clickhouse_sim.sql.statements.insert.insert import options_in
+
+    return options_in(ContextChange(settings=checked_settings(request.settings)).applied_to(Session(profile).context))
 
 
 @contextmanager

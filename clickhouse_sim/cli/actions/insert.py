@@ -1,43 +1,36 @@
-"""Implementation of `chsim insert`."""
+"""Implementation of `chsim insert`: parse a file, and send its blocks as the data of an INSERT."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
-from itertools import chain
 from pathlib import Path
+from typing import Any
 
 import click
 import pyarrow as pa
 
-from clickhouse_sim.cli.actions.servers import adopt_configuration
-from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
+from clickhouse_sim.cli.actions.sql import UNKNOWN, Script
 from clickhouse_sim.cli.output.messages import narrate
-from clickhouse_sim.cli.output.outcomes import (
-    UNANSWERED,
-    narrate_deduplication,
-    reporting_unknown_status,
-    require_stored,
-    retry_advice,
-    show_outcome,
-)
 from clickhouse_sim.cli.output.progress import insert_progress
-from clickhouse_sim.cli.output.render import PrintRecord, Renderer
-from clickhouse_sim.client.flight import EndpointClient, Insert
+from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.client.flight import EndpointClient
+from clickhouse_sim.client.script import ScriptRequest
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.formats.files import STDIN, format_of, read_blocks
 from clickhouse_sim.formats.reading import Reading
-from clickhouse_sim.sql.statements.insert.target import queued_only_if_small, schema_of
+from clickhouse_sim.sql.query.mirror.server_zone import use_server_zone
+from clickhouse_sim.sql.session.context import Profile, cli_profile, file_profile
+from clickhouse_sim.sql.statements.insert.target import schema_of
 from clickhouse_sim.sql.text.table_name import parse_table_name
-from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
+from replica.api.commands import InsertStatus
 from replica.api.errors import BadArguments, ClickHouseError, UnknownTable
-from replica.protocol.configured import DEFAULT_USER
+from replica.protocol.configured import Configured
 from replica.protocol.plurals import counted
+from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
 
 
@@ -48,7 +41,7 @@ class FileInsert:
     table: str
     file: Path
     reading: Reading
-    options: InsertOptions
+    settings: Mapping[str, str]
     spooled: Path | None = None  # a copy to read instead of `file`, if that is a pipe that was already consumed
     parsed: Iterable[pa.Table] | None = None  # the blocks, if the file has been read for this table already
 
@@ -56,6 +49,10 @@ class FileInsert:
     def source(self) -> str:
         """The file's name in messages."""
         return "stdin" if self.file == STDIN else self.file.name
+
+    @property
+    def token(self) -> str:
+        return self.settings.get("insert_deduplication_token", "")
 
     def blocks(self, schema: TableSchema) -> Iterator[pa.Table]:
         """Read the file, reporting missing and skipped data on stderr."""
@@ -70,19 +67,23 @@ class _InsertProgress:
 
     rows: int = 0
     partial_duplicates: int = 0  # rows that were left out of blocks which count as stored
-    blocks_by_status: Counter[InsertStatus] = field(default_factory=Counter)
+    blocks_by_status: Counter[str] = field(default_factory=Counter)
     unknown_block: int | None = None  # the number of a block that was sent, but may not have been stored
-    last_outcome: BlockOutcome | None = None  # the latest response, even if it was a failure
 
-    def add(self, outcome: BlockOutcome) -> None:
-        self.rows += outcome.rows
-        self.blocks_by_status[outcome.status] += 1
-        if outcome.status is InsertStatus.STORED:
-            self.partial_duplicates += sum(part.removed_rows for part in outcome.parts)
+    def add(self, block: Mapping[str, Any], has_failed: bool) -> None:
+        """Count a block, given its record. It `has_failed` also if only a view lacks it."""
+        status = block["status"]
+        if status == UNKNOWN:
+            self.unknown_block = block["block"]
+        elif not has_failed:
+            self.rows += block["rows"]
+            self.blocks_by_status[status] += 1
+            if status == InsertStatus.STORED:
+                self.partial_duplicates += sum(part["removed_rows"] for part in block["parts"])
 
     def summary(self) -> str:
         """Return the totals, such as "5 rows in 3 blocks (2 stored, 1 duplicate)"."""
-        statuses = ", ".join(f"{count} {status.value}" for status, count in self.blocks_by_status.items())
+        statuses = ", ".join(f"{count} {status}" for status, count in self.blocks_by_status.items())
         if self.partial_duplicates:
             statuses += f"; the stored ones without {counted(self.partial_duplicates, 'duplicate row')}"
         blocks = counted(self.blocks_by_status.total(), "block")
@@ -99,37 +100,42 @@ def run_insert(
     """
     require_usable(request)
     cluster = Cluster(ClusterFolder(folder))
-    profile = adopt_configuration(cluster.folder).profile_of(DEFAULT_USER)
-    database, table = parse_table_name(request.table, profile.database)
+    database, table = parse_table_name(request.table, adopt_configuration(cluster.folder).of_user.database)
     name, address = cluster.chosen_replica(replica)
     progress = _InsertProgress()
-    report_if_slow = partial(reporting_slow_insert, cluster, name, address)
-    with EndpointClient(address, name=name) as client:
-        try:
-            schema = _table_schema(client, database, table)
-            options, blocks = queued_only_if_small(request.options, request.blocks(schema))
-            first = next(blocks, None)
-            if first is not None:
-                with (
-                    explaining_coordinator_outage(cluster),
-                    _block_records(cluster, renderer, trace) as print_record,
-                    client.insert(database, table, first.schema, options) as insert,
-                ):
-                    blocks = chain([first], blocks)
-                    _send_blocks(blocks, insert, request.options, report_if_slow, print_record, progress)
-        except ClusterUnreachable as error:
-            _report_partial_insert(progress, request.options)
-            raise ClusterUnreachable(f"{request.source} into {request.table}: {error}") from None
-        except ClickHouseError as error:
-            _report_partial_insert(progress, request.options)
-            raise _with_location(error, request) from None
-        except KeyboardInterrupt:
-            narrate("Interrupted.")
-            _report_partial_insert(progress, request.options)
-            raise
+
+    def blocks() -> Iterator[pa.Table]:
+        with EndpointClient(address, name=name) as client:  # defaults may read the server's dictionaries
+            yield from request.blocks(schema_of(client, database, table))
+
+    def count(block: Mapping[str, Any], has_failed: bool) -> None:
+        progress.add(block, has_failed)
+        counts = progress.blocks_by_status
+        update_progress_bar(progress.rows, counts.total(), counts[InsertStatus.DUPLICATE])
+
+    sent = ScriptRequest(pinned=True, sends_blocks=True, settings=request.settings)
+    script = Script(cluster, (name, address), renderer, sent, blocks(), is_traced=trace, on_block=count)
+    try:
+        with renderer.records() as script.print_block, insert_progress("inserting") as update_progress_bar:
+            script.run(f"INSERT INTO {backquote(database)}.{backquote(table)} FORMAT Arrow")
+    except ClusterUnreachable as error:
+        _report_partial_insert(progress, script.advice)
+        raise ClusterUnreachable(f"{request.source} into {request.table}: {error}") from None
+    except ClickHouseError as error:
+        _report_partial_insert(progress, script.advice)
+        raise _with_location(error, request, has_begun=bool(script.advice)) from None
+    except KeyboardInterrupt:
+        narrate("Interrupted.")
+        _report_partial_insert(progress, script.advice)
+        raise
     narrate(f"{progress.summary()} through {name}.")
-    if progress.last_outcome is not None:
-        narrate_deduplication(progress.last_outcome)
+
+
+def adopt_configuration(folder: ClusterFolder) -> Profile:
+    """Return the profile of `chsim insert`, and take the servers' time zone, in which a file's times are read."""
+    configured = folder.settings().topology.configured if folder.has_cluster() else Configured()
+    use_server_zone(configured.time_zone)
+    return file_profile(cli_profile(configured))
 
 
 def require_usable(request: FileInsert) -> None:
@@ -140,7 +146,7 @@ def require_usable(request: FileInsert) -> None:
     if request.file == STDIN and request.reading.format is None:
         raise click.UsageError("Reading from stdin requires --input-format csv, tsv, parquet, jsonl or arrow.")
     try:
-        request.options.insert_deduplication_token.encode()
+        request.token.encode()
         format_of(request.file, request.reading)
     except UnicodeEncodeError:
         raise click.UsageError("The token is not UTF-8 text.") from None
@@ -148,64 +154,18 @@ def require_usable(request: FileInsert) -> None:
         raise click.UsageError(f"{request.source}: {error.message}.") from None
 
 
-def _table_schema(client: EndpointClient, database: str, table: str) -> TableSchema:
-    """Return the table's columns. Raises as `schema_of`, and suggests --create for a missing table."""
-    try:
-        return schema_of(client, database, table)
-    except UnknownTable as error:
-        raise UnknownTable(f"{error.message} To create it from the file, add --create.") from None
-
-
-@contextmanager
-def _block_records(cluster: Cluster, renderer: Renderer, trace: bool) -> Iterator[PrintRecord]:
-    """Yield the function that prints the record of a block."""
-    with renderer.records() as print_record:
-        if not trace:
-            yield print_record
-            return
-        from clickhouse_sim.cli.actions.trace import tracing
-
-        with tracing(cluster, renderer, print_record) as print_traced:
-            yield print_traced
-
-
-def _send_blocks(
-    blocks: Iterator[pa.Table],
-    insert: Insert,
-    options: InsertOptions,
-    report_if_slow: Callable[[], AbstractContextManager[None]],
-    print_record: PrintRecord,
-    progress: _InsertProgress,
-) -> None:
-    """Send the blocks in order, print each outcome and add it to `progress`. Raises at the first failed block."""
-    with insert_progress("inserting") as update_progress_bar:
-        for number, block in enumerate(blocks):
-            try:
-                with reporting_unknown_status(number, block.num_rows, print_record), report_if_slow():
-                    outcome = insert.send(block)
-            except UNANSWERED:
-                progress.unknown_block = number
-                raise
-            show_outcome(outcome, print_record)
-            if outcome.status is InsertStatus.UNKNOWN:
-                progress.unknown_block = number
-            progress.last_outcome = outcome
-            require_stored(options, outcome)
-            progress.add(outcome)
-            counts = progress.blocks_by_status
-            update_progress_bar(progress.rows, counts.total(), counts[InsertStatus.DUPLICATE])
-
-
-def _with_location(error: ClickHouseError, request: FileInsert) -> ClickHouseError:
+def _with_location(error: ClickHouseError, request: FileInsert, *, has_begun: bool) -> ClickHouseError:
     """Add the file and the table to an error and, if it is about a row, that row's block."""
     message = error.message
+    if isinstance(error, UnknownTable) and not has_begun:
+        message += " To create it from the file, add --create."
     if error.row is not None:
         block = (error.row - 1) // request.reading.block_rows
         message = f"Row {error.row} (block {block}){error.row_detail}"
     return type(error)(f"{request.source} into {request.table}: {message}")
 
 
-def _report_partial_insert(progress: _InsertProgress, options: InsertOptions) -> None:
+def _report_partial_insert(progress: _InsertProgress, advice: str) -> None:
     """Print what a failed insert stored or may have stored, if anything, and how to retry it."""
     sentences = []
     if progress.blocks_by_status:
@@ -213,7 +173,7 @@ def _report_partial_insert(progress: _InsertProgress, options: InsertOptions) ->
     if progress.unknown_block is not None:
         sentences.append(f"Block {progress.unknown_block} may or may not have been stored.")
     if sentences:
-        sentences.append(f"Stored blocks are kept; {retry_advice(options, progress.last_outcome)}.")
+        sentences.append(f"Stored blocks are kept; {advice}.")
         narrate(" ".join(sentences))
 
 

@@ -1,221 +1,216 @@
-"""Implementation of `chsim sql`: print the dispatcher's results."""
+"""Have a replica run a script, and print its replies. `client/script.py` has the protocol."""
 
 from __future__ import annotations
 
-import io
-from collections.abc import Callable
-from contextlib import AbstractContextManager, closing, nullcontext
-from dataclasses import replace
+import json
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any
 
 import pyarrow as pa
 
-from clickhouse_sim.cli.actions.query import show_replies
-from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration
 from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
+from clickhouse_sim.cli.output.lines import WIDTH, wrapped
 from clickhouse_sim.cli.output.listing import Listing
-from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
-from clickhouse_sim.cli.output.outcomes import (
-    UNANSWERED,
-    narrate_deduplication,
-    reporting_unknown_status,
-    require_stored,
-    retry_advice,
-    show_outcome,
-)
+from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow, row_count
 from clickhouse_sim.cli.output.render import PrintRecord, Renderer
+from clickhouse_sim.cli.output.screen import write
+from clickhouse_sim.client.flight import EndpointClient, Exchange
+from clickhouse_sim.client.script import Input, Reply, ScriptRequest
 from clickhouse_sim.cluster.cluster import Cluster
-from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
-from clickhouse_sim.sql.execute.client_output import replies
-from clickhouse_sim.sql.execute.dispatch import Dispatcher
-from clickhouse_sim.sql.execute.implied import Logged, is_sharded
-from clickhouse_sim.sql.execute.progress import Progress, reported
-from clickhouse_sim.sql.execute.results import Executed, ExecutedOnCluster, PendingInsert
-from clickhouse_sim.sql.execute.temporary_routing import is_temporary
-from clickhouse_sim.sql.query.results.answer import NO_ROWS
-from clickhouse_sim.sql.query.results.result import QueryResult
-from clickhouse_sim.sql.servers import BlockSink, Member
-from clickhouse_sim.sql.session.context import cli_profile
-from clickhouse_sim.sql.session.session import Session
-from clickhouse_sim.sql.statements.alter.optimize import OPTIMIZE_COLUMNS
-from clickhouse_sim.sql.statements.create.functions import stored_functions
-from clickhouse_sim.sql.statements.insert.insert import InsertStatement
-from clickhouse_sim.sql.statements.parse import Parsed, first_words, parse_script
+from clickhouse_sim.formats.chunked_file import arriving_chunks
+from clickhouse_sim.sql.query.results.answer import NO_ROWS, decode_answer
+from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.standard_streams import standard_input
-from replica.api.commands import (
-    BlockOutcome,
-    Command,
-    CreateDatabase,
-    Definition,
-    DropDatabase,
-    DropDetached,
-    DropTable,
-    FetchPartition,
-    Mutate,
-    OptimizeTable,
-    SyncReplica,
-)
-from replica.api.commands.entities import CreateEntities, DropEntities
+from replica.api.causes import CAUSES
+from replica.api.errors import Aborted, ClickHouseError, NetworkError, error_from_json
 from replica.protocol.plurals import counted
 
-_SYNCING = "Still waiting for the queue of {}: run chsim queue to see the pending entries and their postpone reasons."
+UNKNOWN = "unknown"
+"""The status of a block that may or may not have been stored."""
+
+Messages = Iterator[tuple[Reply, bytes]]
 
 
 def run_sql(text: str, folder: Path, replica: str | None, renderer: Renderer, *, trace: bool = False) -> None:
-    """Run a script in a new session."""
-    SqlClient(folder, replica, renderer, standard_input, trace=trace).run(text)
+    """Run a script in a new session. An INSERT without inline data reads standard input."""
+
+    def chunks() -> Iterator[bytes]:
+        yield from arriving_chunks(standard_input())
+
+    cluster = Cluster(ClusterFolder(folder))
+    request = ScriptRequest(renderer.format, pinned=replica is not None)
+    Script(cluster, cluster.chosen_replica(replica), renderer, request, chunks(), is_traced=trace).run(text)
 
 
-class SqlClient:
-    """A session of `chsim sql`. `data` supplies the rows of an INSERT without inline data."""
+@dataclass
+class Script:
+    """One script on its way to a `replica`, which is a name and an address.
 
-    def __init__(
-        self,
-        folder: Path,
-        replica: str | None,
-        renderer: Renderer,
-        data: Callable[[], BinaryIO],
-        *,
-        trace: bool = False,
-    ) -> None:
-        self.cluster = Cluster(ClusterFolder(folder))
-        self.replica = replica
-        self.renderer = renderer
-        configured = adopt_configuration(self.cluster.folder)
-        self.session = Session(cli_profile(configured))
-        self.session.context = replace(self.session.context, warn=narrate)
-        self._data = data
-        self._is_traced = trace
+    `rows` are read only when an INSERT needs them. `print_block` prints the record of each block, by default as a
+    document of its own, and `on_block` sees the values of those that a trace leaves out too.
+    """
+
+    cluster: Cluster
+    replica: tuple[str, str]
+    renderer: Renderer
+    request: ScriptRequest
+    rows: Iterator[bytes] | Iterator[pa.Table] = field(default_factory=lambda: iter(()))
+    is_traced: bool = False
+    print_block: PrintRecord | None = None
+    on_block: Callable[[Mapping[str, Any], bool], None] = lambda values, has_failed: None
+    on_session_change: Callable[..., None] = lambda sql, database: None
+    advice: str = field(default="", init=False)  # what a retry of the latest insert would do
+    _input_error: ClickHouseError | None = field(default=None, init=False)
 
     def run(self, text: str) -> None:
-        """Parse all statements, then run them in order until one fails."""
-        script = parse_script(text, replace(self.session.context, functions=self._functions))
-        for number, parsed in enumerate(script, start=1):
-            try:
-                with (
-                    explaining_coordinator_outage(self.cluster),
-                    closing(FlightServers(self.cluster, self.replica)) as servers,
-                    reported(parsed, servers) as (statement, progress),
-                    self._block_records() as print_block,
-                ):
-                    self._run(statement, servers, progress, print_block)
-            except BaseException:
-                if len(script) > 1:
-                    narrate(_which_failed(text, number))
-                raise
+        """Run the statements in order until one fails. Raises ClickHouseError and ClusterError."""
+        name, address = self.replica
+        with (
+            explaining_coordinator_outage(self.cluster),
+            EndpointClient(address, name=name) as client,
+            client.exchange(asdict(self.request)) as exchange,
+        ):
+            exchange.send(Input.DATA.value + text.encode(errors="surrogateescape"))
+            messages = self._messages(exchange)
+            statement = self._follow(exchange, messages, self.renderer.record)  # the notes of the parser
+            while statement:
+                statement = self._run_statement(statement, exchange, messages)
 
-    def _block_records(self) -> AbstractContextManager[PrintRecord]:
-        """Yield the function that prints the record of an inserted block, and trace the statement if requested."""
-        if not self._is_traced:
-            return nullcontext(self.renderer.record)
-        from clickhouse_sim.cli.actions.trace import tracing
+    def _messages(self, exchange: Exchange) -> Messages:
+        for message in exchange:
+            reply, content = Reply(message[:1]), message[1:]
+            if reply is Reply.ERROR:
+                raise self._input_error or error_from_json(content.decode())  # only our own copy knows its row
+            yield reply, content
 
-        return tracing(self.cluster, self.renderer, self.renderer.record)
+    def _run_statement(self, statement: dict[str, Any], exchange: Exchange, messages: Messages) -> dict[str, Any]:
+        """Let the replica run the statement that it has announced. Return the next one, if there is any."""
+        print_block = self.print_block or self.renderer.record
+        try:
+            with ExitStack() as stack:
+                if self.is_traced:
+                    from clickhouse_sim.cli.actions.trace import tracing
 
-    def _functions(self) -> dict[str, str]:
-        with closing(FlightServers(self.cluster, self.replica)) as servers:
-            return stored_functions(servers)
+                    print_block = stack.enter_context(tracing(self.cluster, self.renderer, print_block))
+                response = {"traces": CAUSES.get(), **self._absent_replicas()}
+                exchange.send(Input.DATA.value + json.dumps(response).encode())
+                return self._follow(exchange, messages, print_block)
+        except BaseException:
+            if statement["count"] > 1:
+                narrate(_which_failed(**statement))
+            raise
 
-    def _run(self, parsed: Parsed, servers: FlightServers, progress: Progress, print_block: PrintRecord) -> None:
-        local = servers.local()
-        needs_data = any(isinstance(step, InsertStatement) for step in parsed.steps)
-        data = self._data() if needs_data else io.BytesIO()
-        dispatcher = Dispatcher(servers, self.session, data, progress.cancellation, pinned=self.replica is not None)
-        syncs = any(isinstance(step, SyncReplica) for step in parsed.steps)
-        waiting = reporting_if_slow(_SYNCING.format(local.name)) if syncs else nullcontext()
-        with waiting, closing(dispatcher.execute(parsed)) as results:
-            for result in results:
-                match result:
-                    case QueryResult():
-                        with closing(replies(result, parsed.format, self.renderer.format, progress.summary)) as shown:
-                            show_replies(shown, self.renderer)
-                    case PendingInsert():
-                        self._insert(result, local, progress, print_block)
-                    case ExecutedOnCluster():
-                        self._show_outcomes(result)
-                    case Executed():
-                        self._show_executed(result, local)
-                        if isinstance(result.command, Logged) and is_sharded(servers):
-                            narrate(f"The statement ran on shard {local.shard} only.")
+    def _absent_replicas(self) -> dict[str, list[str]]:
+        states = [self.cluster.member(name) for name in self.cluster.folder.settings().replica_names]
+        paused = [each.name for each in states if each.condition is Condition.PAUSED]
+        stopped = [each.name for each in states if not each.running and each.name not in paused]
+        return {"paused": paused, "stopped": stopped}
 
-    def _insert(self, insert: PendingInsert, local: Member, progress: Progress, print_block: PrintRecord) -> None:
-        outcomes: list[BlockOutcome] = []
+    def _follow(self, exchange: Exchange, messages: Messages, print_block: PrintRecord) -> dict[str, Any]:
+        """Handle the replies up to the next statement, and return that. It is empty at the end of the script."""
+        with ExitStack() as stack:
+            for reply, content in messages:
+                match reply:
+                    case Reply.STATEMENT:
+                        return dict(json.loads(content))
+                    case Reply.INPUT:
+                        self._send_input(exchange)
+                    case Reply.BLOCK:
+                        self._store_block(json.loads(content), exchange, messages, print_block)
+                    case Reply.SLOW:
+                        stack.enter_context(reporting_if_slow(_text(content)))
+                    case Reply.SESSION:
+                        self.on_session_change(**json.loads(content))
+                    case _:
+                        self._show(reply, content)
+        return {}
 
-        def send(sink: BlockSink, block: pa.Table) -> None:
-            progress.cancellation.check()
-            try:
-                with (
-                    reporting_unknown_status(len(outcomes), block.num_rows, print_block),
-                    reporting_slow_insert(self.cluster, local.name, local.address),
-                ):
-                    outcomes.append(sink.send(block))
-            except UNANSWERED:
-                narrate(f"The rows may or may not have been stored; {retry_advice(insert.options, None)}.")
-                raise
-            show_outcome(outcomes[-1], print_block)
-            require_stored(insert.options, outcomes[-1])
-            progress.summary.add_written(block)
-
-        insert.run(send)
-        if outcomes:
-            narrate_deduplication(outcomes[-1])
-        else:
-            narrate("There were no rows to insert.")
-
-    def _show_executed(self, result: Executed, local: Member) -> None:
-        if is_temporary(result.command):
-            narrate("Done; a temporary table exists only in this session.")
-        elif isinstance(result.command, OptimizeTable):
-            rows = [tuple(row[column] for column in OPTIMIZE_COLUMNS) for row in result.rows]
-            self.renderer.listing(Listing(OPTIMIZE_COLUMNS, rows, when_empty=NO_ROWS))
-        elif isinstance(result.command, Mutate):
-            name = result.rows[0]["mutation_id"]
-            if name and not result.command.mutations_sync:
-                narrate(f"Mutation {name} runs in the background: see system.mutations, or use mutations_sync = 1.")
+    def _send_input(self, exchange: Exchange) -> None:
+        try:
+            rows = next(self.rows, b"")
+            if isinstance(rows, bytes):
+                exchange.send(Input.DATA.value + rows)
             else:
-                narrate(f"Done on {local.name}.")
-        elif isinstance(result.command, DropDetached | FetchPartition):
-            narrate(f"Done on {local.name}; each replica has its own detached parts.")
-        elif isinstance(result.command, Logged):
-            for row in result.rows:
-                if "warning" in row:
-                    narrate(f"Warning: {row['warning']}.")
-            narrate(f"Done on {local.name}; any other replicas will apply it from the replication log.")
-        else:
-            narrate(f"Done on {local.name}; a SYSTEM statement affects one server only.")
+                exchange.send_block(rows)
+        except ClickHouseError as error:
+            self._input_error = error
+            exchange.send(Input.ERROR.value + error.to_json().encode())  # for the replica's system.query_log
 
-    def _show_outcomes(self, result: ExecutedOnCluster) -> None:
-        database, table = (getattr(result.command, key, "") for key in ("database", "table"))
-        errors = {each.replica: each.error.message for each in result.outcomes if each.error is not None}
-        rows = [(each.replica, database, table, errors.get(each.replica, "")) for each in result.outcomes]
-        self.renderer.listing(Listing(("replica", "database", "table", "error"), rows))
-        name = table or database or ", ".join(getattr(result.command, "names", ())) or "The server"
-        not_done = f"{name} was not {_participle(result.command)}"
-        if errors:
-            raise ClusterError(f"{not_done} on {', '.join(errors)}: {next(iter(errors.values()))}")
-        for name in result.absent:
-            if result.is_queued:
-                narrate(f"{name} has not executed the statement yet. It is queued: see system.distributed_ddl_queue.")
-                continue
-            is_paused = self.cluster.member(name).condition is Condition.PAUSED
-            state, cure = ("paused", "resume") if is_paused else ("not running", "start")
-            narrate(
-                f"{not_done} on {name}, which is {state}. Run `chsim {cure} {name}`, then repeat the statement "
-                f"with `chsim sql --replica {name}`."
-            )
+    def _store_block(
+        self, block: Mapping[str, Any], exchange: Exchange, messages: Messages, print_block: PrintRecord
+    ) -> None:
+        """Let the replica store the block that it has announced, and print the outcome."""
+
+        def show(values: Mapping[str, Any], result: str, has_failed: bool) -> None:
+            self.on_block(values, has_failed)
+            print_block(values, _block_text(values, result))
+
+        self.advice = block["advice"]
+        try:
+            with reporting_slow_insert(self.cluster, *self.replica):
+                exchange.send(Input.DATA.value)
+                outcome = self._await_outcome(messages)
+        except (NetworkError, Aborted, KeyboardInterrupt) as end:
+            why = end.message if isinstance(end, ClickHouseError) else "interrupted before the server responded"
+            show(_unknown_block(block["number"], block["rows"]), f"{UNKNOWN}: {why}", has_failed=True)
+            if not self.request.sends_blocks:  # `chsim insert` says this with its totals
+                narrate(f"The rows may or may not have been stored; {self.advice}.")
+            raise
+        self.advice = outcome["advice"]
+        if outcome["values"]:
+            show(outcome["values"], outcome["result"], outcome["has_failed"])
+
+    def _await_outcome(self, messages: Messages) -> dict[str, Any]:
+        for reply, content in messages:
+            if reply is Reply.OUTCOME:
+                return dict(json.loads(content))
+            self._show(reply, content)
+        raise NetworkError(f"{self.replica[0]} ended the insert without a response")
+
+    def _show(self, reply: Reply, content: bytes) -> None:
+        """Print a result or a note. On a terminal, control characters are escaped."""
+        match reply:
+            case Reply.NOTE:
+                narrate(_text(content))
+            case Reply.LISTING:
+                self.renderer.listing(Listing(**json.loads(content), when_empty=NO_ROWS))
+            case Reply.ROWS:
+                answer = decode_answer(content)
+                self.renderer.listing(Listing(answer.columns, answer.rows, null="NULL", when_empty=NO_ROWS))
+            case Reply.TEXT:
+                self.renderer.formatted(content)
+            case Reply.DATA:
+                write(printable(_text(content)) if sys.stdout.isatty() else content)
 
 
-def _participle(command: Command) -> str:
-    if isinstance(command, Definition | CreateDatabase | CreateEntities):
-        return "created"
-    return "dropped" if isinstance(command, DropTable | DropDatabase | DropEntities) else "altered"
+def _text(content: bytes) -> str:
+    return content.decode(errors="surrogateescape")
 
 
-def _which_failed(text: str, number: int) -> str:
-    beginnings = first_words(text)
-    left = len(beginnings) - number
-    after = f"; {counted(left, 'statement')} after it did not run" if left else ""
-    return f"Statement {number} of {len(beginnings)} failed ({beginnings[number - 1]}){after}."
+def _unknown_block(number: int, rows: int) -> dict[str, Any]:
+    """Return a record with the fields of one that the replica has reported."""
+    return {
+        "block": number,
+        "rows": rows,
+        "status": UNKNOWN,
+        "deduplication": "",
+        "data_hash_computations": 0,
+        "parts": [],
+        "views": [],
+    }
+
+
+def _block_text(values: Mapping[str, Any], result: str) -> str:
+    prefix = f"block {values['block']:>4}  {row_count(values['rows'], 9)}  "
+    return "\n".join(wrapped(result, WIDTH, prefix)) or prefix
+
+
+def _which_failed(number: int, count: int, beginning: str) -> str:
+    after = f"; {counted(count - number, 'statement')} after it did not run" if number < count else ""
+    return f"Statement {number} of {count} failed ({beginning}){after}."

@@ -15,7 +15,6 @@ from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.inspector.sources.flight_server import SlowReport, system_rows
-from replica.api.commands.clients import ListStartingTables, StartupPhase
 from replica.api.errors import (
     Aborted,
     ClickHouseError,
@@ -39,7 +38,7 @@ _NAMED_TABLES = 3
 class _ReadonlyTable(NamedTuple):
     name: str
     reason: str
-    phase: StartupPhase | None
+    is_starting: bool  # it is making its first attempt to become writable
 
 
 def wait_until_writable(cluster: Cluster, member: str) -> None:
@@ -57,7 +56,7 @@ def wait_until_writable(cluster: Cluster, member: str) -> None:
         if time.monotonic() > deadline:
             why = ". ".join([reasons, *cluster.network_notes()])
             raise ClusterError(f"{member} is running but still read-only after {seconds:g} s: {why}")
-        is_starting = all(table.phase is StartupPhase.FIRST_ATTEMPT for table in tables)
+        is_starting = all(table.is_starting for table in tables)
         if reasons != reported and not is_starting:
             narrate(f"Waiting until {member} is writable (at most {seconds:g} s): {reasons}")
             reported = reasons
@@ -139,22 +138,21 @@ def _coordinator_note(cluster: Cluster) -> str:
 
 
 def _readonly_tables(name: str, address: str, seconds: float = _SLACK_SECONDS) -> list[_ReadonlyTable]:
-    phases = _startup_phases(name, address, seconds)  # first, since a table only leaves its phase
+    from replica.api.commands.clients import ListStartingTables, StartupPhase  # too slow for `chsim sql`
+
+    with EndpointClient(address, seconds, name=name) as client:  # first, since a table only leaves its phase
+        phases = {(row["database"], row["table"]): row["phase"] for row in client.execute(ListStartingTables())}
     tables = []
     for row in system_rows(address, "replicas", seconds, name):
         if row["is_readonly"]:
             phase = phases.get((row["database"], row["table"]))
             reason = row["zookeeper_exception"] or "no reason reported"
-            if phase is StartupPhase.AWAITING_EXPIRY:  # the server's text has a countdown
+            if phase == StartupPhase.AWAITING_EXPIRY:  # the server's text has a countdown
                 reason = "its previous session has not expired yet (or another server runs under its name)"
-            tables.append(_ReadonlyTable(f"{row['database']}.{row['table']}", reason, phase))
+            tables.append(
+                _ReadonlyTable(f"{row['database']}.{row['table']}", reason, phase == StartupPhase.FIRST_ATTEMPT)
+            )
     return tables
-
-
-def _startup_phases(name: str, address: str, seconds: float) -> dict[tuple[str, str], StartupPhase]:
-    with EndpointClient(address, seconds, name=name) as client:
-        rows = client.execute(ListStartingTables())
-    return {(row["database"], row["table"]): StartupPhase(row["phase"]) for row in rows}
 
 
 def _by_reason(tables: list[_ReadonlyTable]) -> str:

@@ -71,11 +71,9 @@ def block_id(
     """
     from clickhouse_sim.cli.actions.block_id import Check, run_block_id
     from clickhouse_sim.cli.actions.insert import FileInsert
-    from replica.api.commands import InsertOptions
 
     if address is None and (path or macros):
         raise click.UsageError("--path and --macro require --check HOST:PORT.")
-    options = InsertOptions(insert_deduplication_token=token)
-    request = FileInsert("", file, reading_from(**reading), options)
+    request = FileInsert("", file, reading_from(**reading), {"insert_deduplication_token": token})
     check = None if address is None else Check(address, path, dict(macros))
     run_block_id(request, ddl, check, renderer)

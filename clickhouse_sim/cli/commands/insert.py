@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,9 +20,6 @@ from clickhouse_sim.cli.commands.options import (
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer
-    from replica.api.commands import InsertOptions
-
-_PARTITION_LIMIT = "max_partitions_per_insert_block"
 
 
 @click.command()
@@ -78,8 +74,7 @@ def insert(
 
     if not create and (order_by is not None or partition_by is not None):
         raise click.UsageError("--order-by and --partition-by describe a new table: add --create.")
-    options = _insert_options(token, settings, folder)
-    request = FileInsert(table, file, reading_from(**reading), options)
+    request = FileInsert(table, file, reading_from(**reading), _insert_settings(token, settings))
     if create:
         from clickhouse_sim.cli.actions.create_from_file import ensure_table
 
@@ -88,12 +83,9 @@ def insert(
     run_insert(request, folder, replica, renderer, trace=trace)
 
 
-def _insert_options(token: str, settings: tuple[str, ...], folder: Path) -> InsertOptions:
+def _insert_settings(token: str, settings: tuple[str, ...]) -> dict[str, str]:
     """Raises UsageError, UnknownSetting and BadArguments."""
-    from clickhouse_sim.cli.actions.servers import adopt_configuration
-    from clickhouse_sim.cluster.folder import ClusterFolder
-    from clickhouse_sim.sql.session.context import cli_profile
-    from clickhouse_sim.sql.session.query_settings import checked_settings, insert_options
+    from clickhouse_sim.sql.session.query_settings import insert_options
 
     named = {"insert_deduplication_token": token} if token else {}
     for setting in settings:
@@ -106,15 +98,5 @@ def _insert_options(token: str, settings: tuple[str, ...], folder: Path) -> Inse
     if named.get("insert_deduplication_token") and "insert_distributed_sync" not in named:
         # In the background, a Distributed table gives all blocks one id, and keeps only the first.
         named.setdefault("distributed_foreground_insert", "1")
-    options = insert_options(named)
-    profile = cli_profile(adopt_configuration(ClusterFolder(folder)))
-    if _PARTITION_LIMIT not in named:
-        # A file of daily partitions would exceed ClickHouse's 100. The user's profile may still decide otherwise.
-        options = replace(options, max_partitions_per_insert_block=1000)
-        profile = replace(profile, settings={**profile.settings, _PARTITION_LIMIT: "1000"})
-    if not (profile.of_user.settings or profile.of_user.has_constraints):
-        return options  # without starting the SQL engine
-    from clickhouse_sim.sql.session.session import ContextChange, Session
-    from clickhouse_sim.sql.statements.insert.insert import options_in
-
-    return options_in(ContextChange(settings=checked_settings(named)).applied_to(Session(profile).context))
+    insert_options(named)  # the replica would also accept those of formats, although it does not parse the file
+    return named

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -19,9 +18,6 @@ from clickhouse_sim.terminal.standard_streams import standard_input
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer
-
-# Only a guess at what is worth sending: the replica decides.
-_QUERY = re.compile(r"(?>[\s(]|--.*|/\*.*?\*/)*+(?:SELECT|WITH|SHOW|DESC|DESCRIBE|EXISTS|EXPLAIN)\b", re.IGNORECASE)
 
 
 class _SqlCommand(click.Command):
@@ -63,29 +59,15 @@ def sql(
     if text is not None and file is not None:
         raise click.UsageError("Give the statements as TEXT or with --file, not both.")
     if text in (None, "-") and file is None and standard_input().isatty() and sys.stdout.isatty():
-        _start_engine()
         from clickhouse_sim.cli.actions.shell import run_shell
 
         run_shell(folder, replica, renderer, trace=trace)
         return
     if text is None or text == "-":
         text = _read_statements(file or standard_input())
-    if _QUERY.match(text) and not trace:
-        from clickhouse_sim.cli.actions.query import run_in_replica
-
-        if run_in_replica(text, folder, replica, renderer):
-            return
-    _start_engine()
     from clickhouse_sim.cli.actions.sql import run_sql
 
     run_sql(text, folder, replica, renderer, trace=trace)
-
-
-def _start_engine() -> None:
-    """Let the SQL engine load while the caller imports its modules."""
-    from replica.definition.sql_engine.engine import ENGINE
-
-    ENGINE.start()
 
 
 def _read_statements(source: BinaryIO) -> str:

@@ -98,7 +98,7 @@ class HttpQuery:
                 registration.enter_context(external_tables(given.external_tables(), session, given.settings))
                 output = self._output(session)  # before the statement, which a bad parameter must not let run
                 observer.client = self._client
-                result = run_request(self._request(observer), session, service.servers, self._cancellation)
+                result = run_request(self._request(observer), session, service.servers)
                 if output.revision and result.rows and result.format.lower() == "native":
                     result = replace(result, chunks=_native_chunks(result.rows, output.revision, result.summary))
                 with closing(result.chunks):

@@ -112,9 +112,7 @@ class NativeQuery(Client):
             )
             registration.enter_context(external_tables(tables, self._session, self._settings()))
             observer.client, self.registration = self, registration
-            response = run_request(
-                self._request(observer, progress), self._session, self._service.servers, self.cancellation
-            )
+            response = run_request(self._request(observer, progress), self._session, self._service.servers)
             self._is_read_only = response.is_read_only
             if response.rows is not None:
                 if failure := result_failure(response, observer):
@@ -143,7 +141,7 @@ class NativeQuery(Client):
             query_id=self._id,
             user=self._service.credentials.user,
             on_failed_insert=self._service.on_failed_insert,
-            client_blocks=ClientBlocks(self._request_blocks),
+            separate_data=ClientBlocks(self._request_blocks),
             observer=observer,
             progress=progress,
         )

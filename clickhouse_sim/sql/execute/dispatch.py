@@ -1,4 +1,4 @@
-"""Run parsed statements on a cluster. The CLI and the network endpoints share this path."""
+"""Run the steps of a parsed statement on the servers that they concern."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, BinaryIO
+from typing import Any
 
 import pyarrow as pa
 
@@ -54,7 +54,8 @@ from clickhouse_sim.sql.statements.alter.optimize import Optimization, optimize_
 from clickhouse_sim.sql.statements.cloud import sync_sources
 from clickhouse_sim.sql.statements.create.create import DerivedCreate
 from clickhouse_sim.sql.statements.insert.insert import (
-    ClientBlocks,
+    FileBlocks,
+    InsertData,
     InsertSelect,
     InsertStatement,
     inserted_blocks,
@@ -128,7 +129,7 @@ class Dispatcher:
 
     servers: Servers
     session: Session
-    data: BinaryIO | ClientBlocks
+    data: InsertData
     cancellation: Cancellation = field(default_factory=Cancellation)
     pinned: bool = False
     new_uuid: Callable[[], object] = uuid.uuid4
@@ -255,9 +256,10 @@ class Dispatcher:
             with servers.connect(servers.local()) as replica:
                 schema = schema_of(replica, each.database, each.table)
                 with closing(inserted_blocks(each, schema, servers, self.data, self.cancellation, memory)) as blocks:
-                    options = replace(each.options, query_id=query_id)
-                    rows = as_one_statement(each, servers, *queued_only_if_small(options, blocks))
-                    yield PendingInsert(replica, each.database, each.table, *rows)
+                    options, rows = queued_only_if_small(replace(each.options, query_id=query_id), blocks)
+                    if not isinstance(self.data, FileBlocks):  # `--block-rows` decides the blocks of each shard too
+                        options, rows = as_one_statement(each, servers, options, rows)
+                    yield PendingInsert(replica, each.database, each.table, options, rows)
 
     def _create_derived(self, step: DerivedCreate, parsed: Parsed, memory: Reservation) -> Iterator[Result]:
         with self._local() as replica:

@@ -3,26 +3,21 @@
 from __future__ import annotations
 
 import string
-import threading
-import uuid
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 import pyarrow as pa
 
 from clickhouse_sim.access.redaction import HIDDEN, is_secret, without_passwords
 from clickhouse_sim.sql.query.select import Query
-from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.statements.create.create import DerivedCreate
 from clickhouse_sim.sql.statements.insert.insert import InsertSelect, InsertStatement
 from clickhouse_sim.sql.statements.parse import Parsed
-from replica.api.commands import ReportQuery
-from replica.api.commands.clients import NEVER_ARRIVED, QUERY_START, REPORT_SECONDS
-from replica.api.errors import ClickHouseError, NetworkError, QueryWasCancelled
+from replica.api.errors import ClickHouseError, QueryWasCancelled
 from replica.api.fault_points import ConnectionDropped, Point
+from replica.storage.telemetry.query_log import NEVER_ARRIVED, QUERY_START, QueryReport
 
 NATIVE, HTTP = 1, 2
 _LONGEST_TEXT = 100_000  # log_queries_cut_to_length
@@ -58,7 +53,7 @@ class Progress:
     def __init__(
         self,
         cancellation: Cancellation | None = None,
-        report: Callable[[ReportQuery, Progress], object] = lambda query, progress: None,
+        report: Callable[[QueryReport, Progress], object] = lambda query, progress: None,
         interface: int = 0,
         user_agent: str = "",
     ) -> None:
@@ -66,7 +61,7 @@ class Progress:
         self.cancellation = cancellation or Cancellation()
         self.error: ClickHouseError | None = None  # one that the client gets after a part of the result
         self._report = report
-        self._query = ReportQuery(QUERY_START, "", "", "", "", "", {}, {}, interface, _text(user_agent))
+        self._query = QueryReport(QUERY_START, "", "", "", "", "", {}, {}, interface, _text(user_agent))
         self._counts_reads = bool(interface)
         self._is_received = self._has_started = self._has_secrets = False
 
@@ -105,7 +100,7 @@ class Progress:
             )
         self._report(query, self)
 
-    def state(self) -> ReportQuery:
+    def state(self) -> QueryReport:
         counts = {name: n for name, n in vars(self.summary).items() if self._counts_reads or "read" not in name}
         return replace(self._query, counts=counts)
 
@@ -123,37 +118,3 @@ class Progress:
 
 def _text(text: str) -> str:
     return text[:_LONGEST_TEXT].encode(errors="replace").decode()
-
-
-@contextmanager
-def reported(parsed: Parsed, servers: Servers) -> Iterator[tuple[Parsed, Progress]]:
-    """Report a statement that runs outside the server. Yield it with a query id, and its progress."""
-    local, has_ended = servers.local(), threading.Event()
-
-    def report(query: ReportQuery, progress: Progress) -> None:
-        with servers.connect(local) as replica:
-            if replica.execute(query)[0]["is_cancelled"] and not has_ended.is_set():
-                progress.cancel()
-
-    def keep_reporting() -> None:
-        while not has_ended.wait(REPORT_SECONDS):
-            with suppress(ClickHouseError):
-                report(progress.state(), progress)
-
-    parsed = replace(parsed, context=replace(parsed.context, query_id=str(uuid.uuid4())))
-    progress, reporter = Progress(report=report), threading.Thread(target=keep_reporting, daemon=True)
-    progress.received(parsed.sql, parsed.context)
-    progress.started(parsed)
-    reporter.start()
-    problem: BaseException | None = None
-    try:
-        yield parsed, progress
-    except BaseException as raised:
-        problem = raised
-        raise
-    finally:
-        has_ended.set()
-        if not isinstance(problem, NetworkError | KeyboardInterrupt):  # these must not wait for the server again
-            reporter.join()
-            with suppress(ClickHouseError):
-                progress.ended(problem)

@@ -1,4 +1,8 @@
-"""Run one request of a network client, and produce the output that ClickHouse would (executeQuery.cpp)."""
+"""Run one statement of a client (ClickHouse: executeQuery.cpp).
+
+HTTP, the native protocol, the command line and the pytest fixture all call `run_request`. It parses the statement,
+checks its permissions, lists it in system.processes, passes its fault points, and hands it to the dispatcher.
+"""
 
 from __future__ import annotations
 
@@ -14,17 +18,18 @@ import pyarrow as pa
 from clickhouse_sim.formats.streams import prepended
 from clickhouse_sim.sql.execute.dispatch import Dispatcher, is_read_only
 from clickhouse_sim.sql.execute.progress import Progress, Summary
-from clickhouse_sim.sql.execute.results import HostStatuses, PendingInsert
+from clickhouse_sim.sql.execute.results import HostStatuses, PendingInsert, Result
 from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.query_settings import amount
 from clickhouse_sim.sql.session.session import ContextChange, Session, checked_changes
 from clickhouse_sim.sql.statements.create.functions import stored_functions
-from clickhouse_sim.sql.statements.insert.insert import ClientBlocks
-from clickhouse_sim.sql.statements.parse import Parsed, parse_statement
+from clickhouse_sim.sql.statements.insert.insert import InsertData
+from clickhouse_sim.sql.statements.parse import Parsed, parse_script, parse_statement
 from clickhouse_sim.sql.text.lexer import tokens
-from clickhouse_sim.sql.text.script import StatementText, is_insert, next_statement
+from clickhouse_sim.sql.text.script import StatementText, is_insert, next_statement, split_script
+from replica.api.commands import BlockOutcome
 from replica.api.errors import ClickHouseError, MemoryLimitExceeded, Readonly, SqlSyntaxError
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.protocol.time_zone import SERVER_ZONE
@@ -54,6 +59,20 @@ class Client:
 
     def cut_off(self, error: ClickHouseError) -> None:
         """Give it the error now and close its connection, while the statement continues. This does not block."""
+
+    # ClickHouse's protocols have no packets for the rest, so only the command line shows it.
+
+    def begins(self, statement: Parsed) -> None:
+        """The statement is about to run."""
+
+    def before_block(self, insert: PendingInsert, block: pa.Table) -> None:
+        """The block is about to be stored. Raising prevents that."""
+
+    def after_block(self, insert: PendingInsert, outcome: BlockOutcome) -> None:
+        """The block has an outcome, which may be a failure."""
+
+    def report(self, result: Result) -> None:
+        """A step of the statement has ended. A query has not computed its rows yet."""
 
 
 class StatementObserver:
@@ -105,7 +124,8 @@ class Request:
     query_id: str = ""
     user: str = "default"
     on_failed_insert: Callable[[ClickHouseError], None] = lambda error: None
-    client_blocks: ClientBlocks | None = None  # supplies the rows of an INSERT that has none in `source`
+    separate_data: InsertData | None = None  # supplies the rows of an INSERT that has none in `source`
+    pinned: bool = False  # see `Dispatcher`
     observer: StatementObserver = field(default_factory=StatementObserver)
     progress: Progress = field(default_factory=Progress)
 
@@ -114,25 +134,27 @@ class Request:
 class Response:
     """A query runs as `chunks` is consumed, which may raise ClickHouseError. `format` is empty without output."""
 
+    statement: Parsed
     format: str
     chunks: Generator[bytes]
     summary: Summary
     timezone: str
-    is_read_only: bool
     rows: QueryResult | None  # for a protocol that encodes them itself, instead of consuming `chunks`
 
+    @property
+    def is_read_only(self) -> bool:
+        return is_read_only(self.statement)
 
-def run_request(
-    request: Request, session: Session, servers: Servers, cancellation: Cancellation | None = None
-) -> Response:
+
+def run_request(request: Request, session: Session, servers: Servers) -> Response:
     """Run a statement to its end, or prepare a query. Raises ClickHouseError."""
     known = ContextChange(request.database, request.settings).applied_to(session.context)
     sql, request.observer.head, rest = _read_statement(request.source, known.settings)
-    data = request.client_blocks if request.client_blocks and _is_blank(rest) else rest
+    data = request.separate_data if request.separate_data and _is_blank(rest) else rest
     request.progress.received(sql, replace(known, user=request.user, query_id=request.query_id))
     request.observer.received(sql)
     try:
-        return _run(request, sql, Dispatcher(servers, session, data, cancellation or Cancellation()))
+        return _run(request, sql, Dispatcher(servers, session, data, request.progress.cancellation, request.pinned))
     except ClickHouseError as error:
         if is_insert(sql):
             request.on_failed_insert(type(error)(error.message))  # a traceback would keep the data in memory
@@ -151,6 +173,7 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     dispatcher = replace(dispatcher, servers=request.observer.parsed(parsed, dispatcher.servers))
     dispatcher.require_database(request.database or "default")
     request.progress.started(parsed)
+    request.observer.client.begins(parsed)
     request.observer.started()
     summary, rows = request.progress.summary, None
     with closing(dispatcher.execute(request.observer.rewritten(parsed))) as results:
@@ -166,11 +189,23 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
                 rows = result.rows
             elif isinstance(result, QueryResult):
                 rows = result
+            request.observer.client.report(result)
     request.observer.executed()
     settings = (rows or parsed).context.settings
     name = (parsed.format or settings.get("default_format") or request.default_format) if rows else ""
     timezone = settings.get("session_timezone") or SERVER_ZONE.name
-    return Response(name, _chunks(rows, name, summary), summary, timezone, is_read_only(parsed), rows)
+    return Response(parsed, name, _chunks(rows, name, summary), summary, timezone, rows)
+
+
+def script_statements(text: str, session: Session, servers: Servers) -> list[StatementText]:
+    """Split a script into one statement for each request.
+
+    Raises ClickHouseError if one of several cannot be parsed, so that a typing error leaves nothing half done.
+    """
+    statements = split_script(text)
+    if len(statements) != 1:
+        parse_script(text, replace(session.context, functions=partial(stored_functions, servers)))
+    return statements
 
 
 def result_failure(response: Response, observer: StatementObserver) -> ClickHouseError | None:
@@ -214,9 +249,11 @@ def run_insert(
 ) -> None:
     """Send the blocks until one fails. Raises ClickHouseError."""
 
+    observer = observer or StatementObserver()
+
     def send(sink: BlockSink, block: pa.Table) -> None:
-        if observer:
-            observer.sending(f"{insert.database}.{insert.table}")
+        observer.client.before_block(insert, block)
+        observer.sending(f"{insert.database}.{insert.table}")
         cancellation.check()
         try:
             outcome = sink.send(block)
@@ -224,6 +261,7 @@ def run_insert(
             if dropped.point is Point.BEFORE_RESPONSE:
                 summary.add_written(block)
             raise
+        observer.client.after_block(insert, outcome)
         if error := outcome.failure():
             raise error
         summary.add_written(block)

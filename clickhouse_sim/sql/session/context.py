@@ -79,6 +79,11 @@ def cli_profile(configured: Configured) -> Profile:
     return replace(CLI, configured=_on_cloud(configured, _CLOUD_MODE))
 
 
+def file_profile(profile: Profile) -> Profile:
+    """Return the profile of `chsim insert`. A file of daily partitions would exceed ClickHouse's limit of 100."""
+    return replace(profile, settings={**profile.settings, "max_partitions_per_insert_block": "1000"})
+
+
 def _on_cloud(configured: Configured, defaults: Mapping[str, str]) -> Configured:
     if not configured.is_cloud:
         return configured

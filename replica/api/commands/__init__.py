@@ -9,7 +9,6 @@ from replica.api.commands.clients import (
     KillQuery,
     ListClusters,
     RankReplicas,
-    ReportQuery,
     UseCluster,
 )
 from replica.api.commands.databases import (
@@ -195,7 +194,6 @@ __all__ = [
     "RenameTable",
     "ReplacePartition",
     "ReplicateDdl",
-    "ReportQuery",
     "RestartReplica",
     "RestoreDatabaseReplica",
     "RestoreReplica",

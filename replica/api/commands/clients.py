@@ -8,10 +8,6 @@ from enum import StrEnum
 
 from replica.api.commands.traces import TraceCommand
 
-QUERY_START = "QueryStart"
-NEVER_ARRIVED = "NeverArrived"  # withdraws the start of a request that an injected fault has lost
-REPORT_SECONDS = 1.0
-
 
 @dataclass(frozen=True, slots=True)
 class ListClusters:
@@ -55,29 +51,6 @@ class UseCluster:
     """
 
     name: str
-
-
-@dataclass(frozen=True, slots=True)
-class ReportQuery:
-    """The state of a client's query. Returns one row: `is_cancelled`.
-
-    `type` is that of system.query_log, and the texts have no passwords. A client that runs queries itself repeats
-    QueryStart every `REPORT_SECONDS`, since the server cannot see it crash. `counts` holds the progress by column,
-    as far as it is measured.
-    """
-
-    type: str
-    query_id: str
-    query: str
-    query_kind: str
-    user: str
-    current_database: str
-    settings: Mapping[str, str] = field(default_factory=dict)
-    counts: Mapping[str, int] = field(default_factory=dict)
-    interface: int = 0  # 1 is native and 2 is HTTP
-    http_user_agent: str = ""
-    exception_code: int = 0
-    exception: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +107,6 @@ ClientCommand = (
     | DescribeDatabase
     | RankReplicas
     | UseCluster
-    | ReportQuery
     | KillQuery
     | EnqueueDdl
     | AwaitDdl

@@ -48,7 +48,6 @@ from replica.api.commands import (
     RankReplicas,
     ReloadDictionaries,
     ReplacePartition,
-    ReportQuery,
     RestartReplica,
     RestoreReplica,
     ShowCreateTable,
@@ -185,8 +184,6 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
         case KillPartMove():
             source = server.registry.replicated_table(command.database, command.table)
             return [{"kill_status": await source.kill_part_move(command.task_uuid)}]
-        case ReportQuery():
-            return [{"is_cancelled": server.queries.report(command)}]
         case KillQuery():
             if query := server.queries.kill(command.query_id):
                 await server.environment.workers.run("kill query", query.cancel)

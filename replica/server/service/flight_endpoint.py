@@ -22,7 +22,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
-from typing import Any, Protocol
+from concurrent.futures import Future
+from typing import Any, Protocol, TypeVar
 
 import pyarrow as pa
 import pyarrow.flight as flight
@@ -30,7 +31,7 @@ import pyarrow.flight as flight
 from replica import __version__
 from replica.api.causes import caused_by
 from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
-from replica.api.errors import BadArguments, ClickHouseError
+from replica.api.errors import Aborted, BadArguments, ClickHouseError
 from replica.dedup.chunk_number import with_chunk_number
 from replica.definition.sql_engine.engine import ENGINE
 from replica.schema.sizes import decoded_bytes
@@ -46,6 +47,9 @@ _ROWS_PER_BATCH = 65_536
 
 # The time limit of one request. The client may have a shorter one.
 _ANSWER_SECONDS = 3600.0
+_START_SECONDS = 5.0
+
+T = TypeVar("T")
 
 
 class Server(Protocol):
@@ -74,11 +78,30 @@ class Server(Protocol):
 
 
 class Endpoint(HostedFlightServer):
-    """Listens on `host:port` from its construction on; `stop()` ends it."""
+    """Listens on `host:port` from its construction until `stop`. A request waits until `attach` has been called.
 
-    def __init__(self, server: Server, host: str = "127.0.0.1", port: int = 0, secret: str | None = None) -> None:
-        self._server = server
+    The server is constructed later, since it must know the port. Choosing a port before listening on it would let
+    another process take it in between.
+    """
+
+    def __init__(self, host: str = "127.0.0.1", port: int = 0, secret: str | None = None) -> None:
+        self._attached: Future[Server] = Future()
         super().__init__(host, port, secret)
+
+    def attach(self, server: Server) -> None:
+        self._attached.set_result(server)
+
+    @staticmethod
+    def when_started(value: Future[T]) -> T:
+        """Wait for a part of a server that is starting. Raises Aborted."""
+        try:
+            return value.result(_START_SECONDS)
+        except TimeoutError:
+            raise Aborted("the server is starting; retry later or use another replica") from None
+
+    @property
+    def _server(self) -> Server:
+        return self.when_started(self._attached)
 
     def do_action(self, context: flight.ServerCallContext, action: flight.Action) -> Iterator[bytes]:
         with sent_as_flight_errors():

@@ -3,22 +3,45 @@
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import Protocol
 
-from replica.api.commands.clients import NEVER_ARRIVED, QUERY_START, REPORT_SECONDS, ReportQuery
 from replica.storage.runtime.environment import Clock
 
 MAX_ENTRIES = 10_000
 MAX_CHARACTERS = 2**23
-_SILENT_SECONDS = 10 * REPORT_SECONDS
+QUERY_START = "QueryStart"
+NEVER_ARRIVED = "NeverArrived"  # withdraws the start of a request that an injected fault has lost
 _TYPES = ("querystart", "queryfinish", "exceptionbeforestart", "exceptionwhileprocessing")
 
 
-class OwnQuery(Protocol):
-    """A query that runs in the server's process."""
+@dataclass(frozen=True, slots=True)
+class QueryReport:
+    """The state of a client's query.
 
-    def state(self) -> ReportQuery: ...
+    `type` is that of system.query_log, and the texts have no passwords. `counts` holds the progress by column, as far
+    as it is measured.
+    """
+
+    type: str
+    query_id: str
+    query: str
+    query_kind: str
+    user: str
+    current_database: str
+    settings: Mapping[str, str] = field(default_factory=dict)
+    counts: Mapping[str, int] = field(default_factory=dict)
+    interface: int = 0  # 1 is native and 2 is HTTP
+    http_user_agent: str = ""
+    exception_code: int = 0
+    exception: str = ""
+
+
+class RunningQuery(Protocol):
+    """A query that another thread of the server is running."""
+
+    def state(self) -> QueryReport: ...
 
     def cancel(self) -> None:
         """May block."""
@@ -26,13 +49,13 @@ class OwnQuery(Protocol):
 
 @dataclass(slots=True)
 class Entry:
-    """`time` is that of the report."""
+    """`time` is that of the report. `running` is None in the log."""
 
-    query: ReportQuery
+    query: QueryReport
     started: float
     time: float
     is_cancelled: bool = False
-    own: OwnQuery | None = None
+    running: RunningQuery | None = None
 
     @property
     def size(self) -> int:
@@ -60,43 +83,34 @@ class QueryLog:
         self._running: dict[str, Entry] = {}
         self._entries: deque[Entry] = deque()
         self._size = 0
-        self._posted: deque[tuple[ReportQuery, OwnQuery, float]] = deque()
+        self._posted: deque[tuple[QueryReport, RunningQuery, float]] = deque()
 
-    def post(self, query: ReportQuery, own: OwnQuery) -> int:
+    def post(self, query: QueryReport, running: RunningQuery) -> int:
         """Leave a report from any thread, and return how many are waiting. Every other method collects them first."""
-        self._posted.append((query, own, self._clock.now()))
+        self._posted.append((query, running, self._clock.now()))
         return len(self._posted)
 
     def collect(self) -> None:
         while self._posted:
             self._record(*self._posted.popleft())
 
-    def report(self, query: ReportQuery) -> bool:
-        """Record a query's start, progress or end. Return whether KILL QUERY has cancelled it."""
-        self.collect()
-        return self._record(query, None, self._clock.now())
-
-    def _record(self, query: ReportQuery, own: OwnQuery | None, now: float) -> bool:
+    def _record(self, query: QueryReport, running: RunningQuery, now: float) -> None:
         earlier = self._running.pop(query.query_id, None)
-        started, is_cancelled = (earlier.started, earlier.is_cancelled) if earlier else (now, False)
-        if earlier is None:
-            self._expire()
+        started = earlier.started if earlier else now
         if query.type == QUERY_START:
-            self._running[query.query_id] = Entry(query, started, now, is_cancelled, own)
-        if query.type == NEVER_ARRIVED:
-            if earlier and (start := Entry(earlier.query, started, started)) in self._entries:
-                self._entries.remove(start)
-                self._size -= start.size
-        elif earlier is None or query.type != QUERY_START:
+            self._running[query.query_id] = Entry(query, started, now, running=running)
+        if query.type != NEVER_ARRIVED:
             self._append(Entry(query, started, now))
-        return is_cancelled
+        elif earlier and (start := Entry(earlier.query, started, started)) in self._entries:
+            self._entries.remove(start)
+            self._size -= start.size
 
-    def kill(self, query_id: str) -> OwnQuery | None:
-        """Mark a query as cancelled. Return it if the caller must interrupt it."""
+    def kill(self, query_id: str) -> RunningQuery | None:
+        """Mark a query as cancelled. Return it for the caller to interrupt, or None if it is not running."""
         if (entry := self.find(query_id)) is None:
             return None
         entry.is_cancelled = True
-        return entry.own
+        return entry.running
 
     def find(self, query_id: str) -> Entry | None:
         """Return the running query with this id."""
@@ -106,10 +120,9 @@ class QueryLog:
     def running(self) -> list[Entry]:
         """Return the running queries as of now."""
         self.collect()
-        self._expire()
         now = self._clock.now()
         return [
-            Entry(each.own.state() if each.own else each.query, each.started, now, each.is_cancelled)
+            Entry(each.running.state() if each.running else each.query, each.started, now, each.is_cancelled)
             for each in self._running.values()
         ]
 
@@ -124,8 +137,3 @@ class QueryLog:
         self._size += entry.size
         while len(self._entries) > MAX_ENTRIES or self._size > MAX_CHARACTERS:
             self._size -= self._entries.popleft().size
-
-    def _expire(self) -> None:
-        """Forget the queries of clients that have stopped reporting."""
-        oldest = self._clock.now() - _SILENT_SECONDS
-        self._running = {key: each for key, each in self._running.items() if each.own or each.time >= oldest}

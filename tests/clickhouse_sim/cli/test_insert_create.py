@@ -1,11 +1,9 @@
 """`chsim insert --create` against servers in this process."""
 
 import json
-from types import SimpleNamespace
 
 import pytest
 
-from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.statements.create.inferred_table import InferredTable, usual_path
 from clickhouse_sim.sql.statements.parse import parse_script
@@ -133,9 +131,7 @@ def test_a_table_on_another_replica_gets_no_unrelated_namesake(served_cluster):
     ],
 )
 def test_paths(database, table, shards, path):
-    members = [Member(f"r{shard}", shard=shard) for shard in shards]
-    servers = SimpleNamespace(members=lambda: members, local=lambda: members[0])
-    assert usual_path(database, table, servers) == f"/clickhouse/tables/{path}"
+    assert usual_path(database, table, set(shards)) == f"/clickhouse/tables/{path}"
 
 
 def test_a_wide_statement_is_quoted_and_wrapped():

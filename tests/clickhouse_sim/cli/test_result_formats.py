@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from clickhouse_sim.client.query import Reply
-from clickhouse_sim.sql.execute.client_output import replies
+from clickhouse_sim.client.script import Reply
+from clickhouse_sim.endpoints.flight.rows import replies
 from clickhouse_sim.sql.execute.progress import Summary
 from clickhouse_sim.sql.query.select import parse_select
 from clickhouse_sim.sql.query.sources.sources import GivenSource

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from clickhouse_sim.cli.output.outcomes import retry_advice
+from clickhouse_sim.endpoints.flight.blocks import retry_advice
 from replica.api.commands import BlockOutcome, DeduplicateInsert, InsertOptions, RowSource, ViewOutcome
 from replica.dedup.mode import deduplication_of
 

@@ -16,11 +16,11 @@ from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.layout import chosen_topology
 from clickhouse_sim.cluster.settings import Settings
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, ReplicaAlreadyExists
 from replica.protocol.configured import Configured, UserProfile
 from replica.protocol.macros import ConfiguredNames
 from replica.protocol.topology import Topology
+from tests.support.cli_cluster import CliCluster
 
 
 def tags(**values):
@@ -191,7 +191,7 @@ def test_compatibility_lies_under_the_configuration_and_over_a_later_release(tmp
     text = servers("n1") + tags(merge_tree=tags(replicated_deduplication_window_seconds=7))
     config = write(tmp_path, {"c.xml": text + profile(compatibility="22.8")})
     assert chosen_topology(None, None, config).configured.server == {"insert_keeper_max_retries": "0"}
-    with ThrowawayCluster(config=config, clickhouse_version="25.8") as cluster:
+    with CliCluster(config=config, clickhouse_version="25.8") as cluster:
         windows = "SELECT value FROM system.merge_tree_settings WHERE match(name, '^replicated_ded.*w(_seconds)?$')"
         assert cluster.sql(f"{windows} ORDER BY name") == [("1000",), ("7",)]
         create = "CREATE TABLE t (k UInt8, v UInt8, PROJECTION p (SELECT * ORDER BY v)) {} ORDER BY k"
@@ -314,7 +314,7 @@ class TestAConfiguredCluster:
     @pytest.fixture(scope="class")
     @staticmethod
     def cluster(tmp_path_factory):
-        with ThrowawayCluster(config=write(tmp_path_factory.mktemp("config"), PRODUCTION)[0]) as cluster:
+        with CliCluster(config=write(tmp_path_factory.mktemp("config"), PRODUCTION)[0]) as cluster:
             yield cluster
 
     def test_table_settings_are_defaults(self, cluster):
@@ -350,7 +350,7 @@ class TestAConfiguredCluster:
 
     def test_a_process_has_one_time_zone_at_a_time(self, cluster):
         with pytest.raises(BadArguments, match="open cluster with the timezone Asia/Tokyo"):
-            ThrowawayCluster(1)
+            CliCluster(1)
 
     def test_the_profile_applies_to_queries_and_refreshes(self, cluster):
         join = "SELECT b.y FROM (SELECT 1 AS x) AS a LEFT JOIN (SELECT 2 AS y) AS b ON a.x = b.y"
@@ -425,6 +425,6 @@ def test_the_next_cluster_has_its_own_time_zone(tmp_path):
     schema = "CREATE TABLE t (t DateTime, late UInt8 DEFAULT t > '1970-01-02 00:00:00') ENGINE = MergeTree ORDER BY t"
     found = []
     for zone in ("Asia/Tokyo", "Etc/UTC"):
-        with ThrowawayCluster(config=write(tmp_path, {"c.xml": servers("n1") + tags(timezone=zone)})) as cluster:
+        with CliCluster(config=write(tmp_path, {"c.xml": servers("n1") + tags(timezone=zone)})) as cluster:
             found += cluster.sql(f"{schema}; INSERT INTO t (t) VALUES (86000); SELECT late, toHour(t) FROM t")
     assert found == [(1, 8), (0, 23)]

@@ -220,7 +220,9 @@ def test_members_elsewhere_are_asked_and_left_alone(tmp_path: Path, server_loop:
     folder = ClusterFolder(tmp_path / "elsewhere")
 
     async def opened() -> Endpoint:
-        return Endpoint(served_cluster.servers["r1"])
+        endpoint = Endpoint()
+        endpoint.attach(served_cluster.servers["r1"])
+        return endpoint
 
     endpoint = server_loop.run(opened())
     endpoints = {"a": f"127.0.0.1:{endpoint.port}", "b": "127.0.0.1:1"}

@@ -13,10 +13,10 @@ from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.layout import chosen_topology
 from clickhouse_sim.cluster.settings import Settings, decode_settings, encode_settings
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import BadArguments, NoElementsInConfig
 from replica.protocol.macros import ConfiguredNames, expanded
 from replica.protocol.topology import Shard, Topology
+from tests.support.cli_cluster import CliCluster
 from tests.support.paths import ROOT
 
 
@@ -177,7 +177,7 @@ def test_containers_and_compose_pass_the_layout():
 
 def test_a_cluster_shows_the_configuration(tmp_path):
     (tmp_path / "c.yaml").write_text(YAML)
-    with ThrowawayCluster(config=tmp_path / "c.yaml", macros={"own-shard": "s{shard}"}) as cluster:
+    with CliCluster(config=tmp_path / "c.yaml", macros={"own-shard": "s{shard}"}) as cluster:
         columns = "shard_num, shard_weight, internal_replication, host_name"
         listed = cluster.sql(f"SELECT {columns} FROM system.clusters WHERE cluster = 'main'")
         assert listed == [(1, 3, 1, "r1"), (1, 3, 1, "r2"), (2, 1, 0, "r3")]

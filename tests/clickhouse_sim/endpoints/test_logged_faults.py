@@ -7,7 +7,7 @@ import pytest
 from clickhouse_driver import Client
 from clickhouse_driver.errors import Error
 
-from clickhouse_sim.testing import ThrowawayCluster
+from tests.support.cli_cluster import CliCluster
 
 INSERT = "INSERT INTO t VALUES (1), (2)"
 TWO_BLOCKS = "INSERT INTO t SELECT number FROM numbers(2) SETTINGS max_block_size = 1, min_insert_block_size_rows = 1"
@@ -16,7 +16,7 @@ START = ("QueryStart", 0)
 
 @pytest.fixture
 def cluster():
-    with ThrowawayCluster(1) as cluster:
+    with CliCluster(1) as cluster:
         cluster.sql("CREATE TABLE t (id UInt64) ENGINE = MergeTree ORDER BY id")
         yield cluster
 

@@ -8,8 +8,8 @@ import pytest
 from clickhouse_driver import Client, errors
 
 from clickhouse_sim.faults.catalog import FAULTS
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import BadArguments
+from tests.support.cli_cluster import CliCluster
 from tests.support.paths import ROOT
 
 TABLE = "CREATE TABLE t (id UInt64, n UInt64) ENGINE = ReplicatedMergeTree PARTITION BY id ORDER BY id"
@@ -20,7 +20,7 @@ PROGRESS = {"send_progress_in_http_headers": 1}
 
 @pytest.fixture(scope="module")
 def shared_cluster():
-    with ThrowawayCluster(1) as cluster:
+    with CliCluster(1) as cluster:
         yield cluster
 
 
@@ -144,7 +144,7 @@ def test_an_error_ends_only_a_streamed_result(cluster):
 @pytest.mark.slow
 @pytest.mark.parametrize(("release", "start"), [("24.8", "Code: 159"), ("25.8", "__exception__\r\nCode: 159")])
 def test_the_text_under_status_200_follows_the_release(release, start):
-    with ThrowawayCluster(1, clickhouse_version=release) as cluster:
+    with CliCluster(1, clickhouse_version=release) as cluster:
         cluster.inject("error-under-200", statement="SELECT 1")
         assert post(cluster, "SELECT 1", **PROGRESS)[2].startswith(start)
 

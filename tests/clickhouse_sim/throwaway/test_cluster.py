@@ -15,8 +15,8 @@ from tests.support.paths import ROOT
 pytestmark = pytest.mark.slow
 
 SCHEMA = """
-CREATE TABLE t (a UInt8) ENGINE = ReplicatedMergeTree PARTITION BY a ORDER BY a;
-CREATE MATERIALIZED VIEW v ENGINE = ReplicatedMergeTree ORDER BY a AS SELECT a FROM t
+CREATE TABLE t ON CLUSTER default (a UInt8) ENGINE = ReplicatedMergeTree PARTITION BY a ORDER BY a;
+CREATE MATERIALIZED VIEW v ON CLUSTER default ENGINE = ReplicatedMergeTree ORDER BY a AS SELECT a FROM t
 """
 COUNTS = "SELECT (SELECT count() FROM t), (SELECT count() FROM v)"
 

@@ -16,8 +16,8 @@ def shards():
 @pytest.fixture
 def sharded(shards):
     shards.reset()
-    shards.sql("CREATE TABLE t (k UInt8) ENGINE = MergeTree ORDER BY k")
-    shards.sql("CREATE TABLE d AS t ENGINE = Distributed(default, default, t, k)")
+    shards.sql("CREATE TABLE t ON CLUSTER default (k UInt8) ENGINE = MergeTree ORDER BY k")
+    shards.sql("CREATE TABLE d ON CLUSTER default AS t ENGINE = Distributed(default, default, t, k)")
     return shards
 
 

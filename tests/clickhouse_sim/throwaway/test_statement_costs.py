@@ -8,10 +8,10 @@ from urllib.request import urlopen
 
 import pytest
 
-from clickhouse_sim.testing import ThrowawayCluster
 from coordinator.clients.local_service import LocalService
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.connection import ChildConnection
+from tests.support.cli_cluster import CliCluster
 
 pytestmark = pytest.mark.slow
 
@@ -21,7 +21,7 @@ NUMBERS = itertools.count()
 
 @pytest.fixture(scope="module")
 def cluster():
-    with ThrowawayCluster(3) as running:
+    with CliCluster(3) as running:
         yield running
 
 

@@ -6,12 +6,12 @@ import pytest
 
 from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.statements.parse import parse_script
-from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.testing.pytest_plugin import chsim_cluster  # noqa: F401  # also without an installed entry point
 from clickhouse_sim.throwaway.stored_schema import storable
 from replica.api.commands import Definition
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.server.service.server import Server
+from tests.support.cli_cluster import CliCluster
 
 TABLE = "CREATE TABLE {} (id UInt64) ENGINE = ReplicatedMergeTree ORDER BY id;"
 SCHEMA = """
@@ -85,7 +85,7 @@ def outcome(cluster, statements):
     ],
 )
 def test_a_statement_has_the_same_effect_as_after_executing_the_schema(statements, schema):
-    with ThrowawayCluster() as executed, ThrowawayCluster(schema=schema(SCHEMA)) as restored:
+    with CliCluster() as executed, CliCluster(schema=schema(SCHEMA)) as restored:
         executed.sql(SCHEMA)
         executed.wait_until_synced()
         assert started(restored) == []
@@ -94,7 +94,7 @@ def test_a_statement_has_the_same_effect_as_after_executing_the_schema(statement
 
 @pytest.mark.slow
 def test_only_the_tables_that_an_insert_reaches_start_even_after_a_crash(schema):
-    with ThrowawayCluster(schema=schema(SCHEMA)) as cluster:
+    with CliCluster(schema=schema(SCHEMA)) as cluster:
         cluster.kill("r2")
         cluster.sql("INSERT INTO app.b VALUES (1)")
         cluster.start("r2")
@@ -121,7 +121,7 @@ def test_the_leading_definitions_run_once_and_the_rest_every_time(schema, monkey
     ]
     seen = set()
     for _ in range(2):
-        with ThrowawayCluster(2, schema=files) as cluster:
+        with CliCluster(2, schema=files) as cluster:
             seen.update(cluster.sql(f"SELECT id FROM {database}.m"))
             assert cluster.sql(f"SELECT id FROM {database}.a", "r2") == [(1,)]
     assert (created, len(seen)) == ([*"aamm", *"bbbb"], 2)
@@ -142,24 +142,24 @@ def test_the_leading_definitions_run_once_and_the_rest_every_time(schema, monkey
     ],
 )
 def test_state_that_a_restart_would_lose_is_not_stored(text, query, rows, schema):
-    with ThrowawayCluster(1, schema=schema(text)) as cluster:
+    with CliCluster(1, schema=schema(text)) as cluster:
         assert cluster.sql(query) == rows
 
 
 def test_other_macros_get_their_own_copy(schema):
     path = schema("CREATE TABLE a (id UInt64) ENGINE = ReplicatedMergeTree('/{site}', '{replica}') ORDER BY id")
     for site in ("eu", "us"):
-        with ThrowawayCluster(1, schema=path, macros={"site": site}) as cluster:
+        with CliCluster(1, schema=path, macros={"site": site}) as cluster:
             assert cluster.sql("SELECT zookeeper_path, is_readonly FROM system.replicas") == [(f"/{site}", 0)]
 
 
 def test_a_bad_schema_is_reported_every_time(schema, tmp_path):
     with pytest.raises(BadArguments, match=r"Cannot read the schema .*missing\.sql"):
-        ThrowawayCluster(schema=tmp_path / "missing.sql")
+        CliCluster(schema=tmp_path / "missing.sql")
     path = schema(TABLE.format("a") * 2)
     for _ in range(2):
         with pytest.raises(ClickHouseError, match="already exists"):
-            ThrowawayCluster(schema=path)
+            CliCluster(schema=path)
 
 
 @pytest.mark.chsim(schema="examples/schema.sql")
@@ -184,7 +184,7 @@ def test_a_schema_loads_as_stored_tables_do_and_a_test_gets_clickhouse_refusals(
     engine = "ENGINE = ReplicatedAggregatingMergeTree('/t/m', '{replica}') ORDER BY id"
     create = f"CREATE TABLE m {cluster_clause} (id UInt64, code LowCardinality(UInt8)) {engine};"
     alter = f"ALTER TABLE m {cluster_clause} ADD COLUMN wide FixedString(300);"
-    with ThrowawayCluster(2, schema=schema(f"{create} DROP TABLE m {cluster_clause}; {create} {alter}")) as cluster:
+    with CliCluster(2, schema=schema(f"{create} DROP TABLE m {cluster_clause}; {create} {alter}")) as cluster:
         assert cluster.sql("SELECT count() FROM system.columns WHERE table = 'm'", "r2") == [(3,)]
         for statement in (create.replace("TABLE m", "TABLE n"), alter.replace("wide", "wider")):
             with pytest.raises(ClickHouseError, match="allow_suspicious_"):

@@ -9,7 +9,7 @@ from tests.support.lag import slow_down
 
 pytestmark = pytest.mark.slow
 
-TABLE = "CREATE TABLE t (n UInt8) ENGINE = ReplicatedMergeTree ORDER BY n"
+TABLE = "CREATE TABLE t ON CLUSTER default (n UInt8) ENGINE = ReplicatedMergeTree ORDER BY n"
 ADD_COLUMN = "ALTER TABLE t ADD COLUMN m UInt8 DEFAULT 7 SETTINGS alter_sync = 0"
 
 

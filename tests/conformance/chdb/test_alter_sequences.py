@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.engine import connect
+from tests.support.cli_cluster import CliCluster
 
 COLUMNS = "(k UInt32, a Int32, b Int64)"
 ROWS = "SELECT toString(arraySort(groupArray(formatRowNoNewline('TSKV', *) || toTypeName(tuple(*))))) FROM t"
@@ -56,7 +56,7 @@ def code_of(run, sql):
 @pytest.mark.parametrize("seed", range(4))
 def test_random_alters(seed):
     engine = "MergeTree" if seed % 2 else "ReplicatedMergeTree('/t', '{replica}')"
-    with ThrowawayCluster(1) as ours, connect() as theirs:
+    with CliCluster(1) as ours, connect() as theirs:
         ours.sql(f"CREATE TABLE t {COLUMNS} ENGINE = {engine} ORDER BY k")
         theirs.query(f"CREATE TEMPORARY TABLE t {COLUMNS} ENGINE = MergeTree ORDER BY k")
         for sql in statements(random.Random(seed)):

@@ -12,7 +12,7 @@ import urllib.request
 
 import pytest
 
-from clickhouse_sim.testing import ThrowawayCluster
+from tests.support.cli_cluster import CliCluster
 
 pytestmark = pytest.mark.chdb
 
@@ -140,7 +140,7 @@ def expected(configuration):
 
 @pytest.fixture(scope="module")
 def shards():
-    with ThrowawayCluster(1, shards=2, clusters=["two"]) as cluster:
+    with CliCluster(1, shards=2, clusters=["two"]) as cluster:
         for number in (1, 2):
             cluster.sql(";".join(each.format(shard=number) for each in TABLES), f"r{number}")
         yield cluster

@@ -11,8 +11,8 @@ from urllib.request import urlopen
 
 import pytest
 
-from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from replica.server.service.server import Server
+from tests.support.cli_cluster import CliCluster
 
 COLUMNS = "k Int64, v String DEFAULT 'initiator'"
 SMALL = "max_block_size = 2, min_insert_block_size_rows = 2, min_insert_block_size_bytes = 0"
@@ -103,7 +103,7 @@ def received(tmp_path_factory):
             found[table][self._config.name].append((block.to_pydict(), options.insert_deduplication_token, parts))
             return outcome
 
-    with ThrowawayCluster(1, shards=3) as cluster:
+    with CliCluster(1, shards=3) as cluster:
         cluster.reset(Recording)
         for name in (f"{prefix}{number}" for prefix in ("ours", "theirs") for number in range(len(CASES))):
             cluster.sql(f"CREATE TABLE {name} (v String, k Int64) ENGINE = ReplicatedMergeTree ORDER BY k")

@@ -7,8 +7,8 @@ import pytest
 
 from benchmarks.processes import NotInstalled
 from benchmarks.zookeeper import ZooKeeper
-from clickhouse_sim.testing import ThrowawayCluster
 from tests.conformance.clickhouse_18.twins import RealCluster
+from tests.support.cli_cluster import CliCluster
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
 
@@ -48,7 +48,7 @@ def both(tmp_path):
             pytest.skip(str(missing))
         stack.callback(real.stop)
         real.up()
-        ours = stack.enter_context(ThrowawayCluster(2))
+        ours = stack.enter_context(CliCluster(2))
 
         def both(replica, sql):
             return [row[0] for row in ours.sql(sql, replica)], real.lines(replica, sql)

@@ -1,11 +1,11 @@
 import pytest
 
-from clickhouse_sim.testing import ThrowawayCluster
+from tests.support.cli_cluster import CliCluster
 
 
 @pytest.fixture
 def cluster():
-    with ThrowawayCluster(replicas=2) as running:
+    with CliCluster(replicas=2) as running:
         yield running
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Set
 from dataclasses import dataclass
 
-from clickhouse_sim.sql.servers import Servers
+from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import ColumnDefinition, CreateTable
 from replica.api.errors import TableAlreadyExists
 from replica.protocol.quoting import backquote, backquote_if_needed, string_literal
@@ -48,7 +49,7 @@ class InferredTable:
         return CreateTable(self.database, self.name, columns, path, "{replica}", order_by, self.partition_by)
 
 
-def usual_path(database: str, table: str, servers: Servers) -> str:
+def usual_path(database: str, table: str, shards: Collection[str]) -> str:
     """Return /clickhouse/tables/[{shard}/][database.]table.
 
     The database and table share one znode, so that no table's path is inside another's.
@@ -56,22 +57,26 @@ def usual_path(database: str, table: str, servers: Servers) -> str:
     name = escape_for_file_name(table)
     if database != "default":
         name = f"{escape_for_file_name(database)}.{name}"
-    if any(member.shard != servers.local().shard for member in servers.members()):
+    if len(shards) > 1:
         return f"/clickhouse/tables/{{shard}}/{name}"
-    if name in (servers.local().shard, "default"):  # the parent of paths with {shard} or {database}
+    if name in (*shards, "default"):  # the parent of paths with {shard} or {database}
         name = f"default.{name}"
     return f"/clickhouse/tables/{name}"
 
 
-def unused_path(path: str, servers: Servers) -> str:
+def unused_path(path: str, server: Replica, shards: Collection[str], stopped: Set[str]) -> str:
     """Return the first of `path`, `path_2`, `path_3`, … that has no znodes below it on any shard.
 
-    Raises TableAlreadyExists if only stopped replicas use a path: their table may be the one to be created.
+    Raises TableAlreadyExists if only `stopped` replicas use a path: their table may be the one to be created.
     """
-    stopped = {member.name for member in servers.members() if not member.address}
+
+    def children(znode: str) -> set[str]:
+        paths = [znode, *(znode.replace("{shard}", shard) for shard in shards)]
+        return set(server.scan("system", "zookeeper", ["name"], paths)["name"].cast("string").to_pylist())
+
     candidate, number = path, 1
-    while _children(candidate, servers):
-        replicas = _children(f"{candidate}/replicas", servers)
+    while children(candidate):
+        replicas = children(f"{candidate}/replicas")
         if replicas and replicas <= stopped:
             raise TableAlreadyExists(
                 f"{candidate} belongs to a table on {min(replicas)}, which is not running. "
@@ -80,13 +85,6 @@ def unused_path(path: str, servers: Servers) -> str:
         number += 1
         candidate = f"{path}_{number}"
     return candidate
-
-
-def _children(path: str, servers: Servers) -> set[str]:
-    """Return the names of a znode's children on all shards."""
-    paths = [path, *(path.replace("{shard}", member.shard) for member in servers.members())]
-    with servers.connect(servers.local()) as server:
-        return set(server.scan("system", "zookeeper", ["name"], paths)["name"].cast("string").to_pylist())
 
 
 def _identifier(name: str) -> str:

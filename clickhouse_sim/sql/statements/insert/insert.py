@@ -33,6 +33,7 @@ from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.rows import describe
 from replica.definition.sql_engine.syntax import Node, children, to_sql, walk
 from replica.schema import TableSchema
+from replica.schema.sizes import decoded_bytes
 from replica.schema.table import refuse_duplicates
 from replica.storage.runtime.insert_memory import Reservation
 
@@ -48,6 +49,16 @@ class ClientBlocks:
     """
 
     request: Callable[[TableSchema, TableSchema, Reservation], Iterator[Block]]
+
+
+@dataclass(frozen=True, slots=True)
+class FileBlocks:
+    """The rows of `chsim insert`, which the client has parsed into blocks of the table's ordinary columns."""
+
+    blocks: Iterator[pa.Table]
+
+
+InsertData = BinaryIO | ClientBlocks | FileBlocks
 
 
 @dataclass(frozen=True)
@@ -73,12 +84,14 @@ class InsertFormat(_Insert):
     data: str | None = None
 
     def blocks(
-        self, schema: TableSchema, separate_data: BinaryIO | ClientBlocks, memory: Reservation | None = None
+        self, schema: TableSchema, separate_data: InsertData, memory: Reservation | None = None
     ) -> Iterator[pa.Table]:
         """Parse the rows. Raises as `read_insert_data`."""
         context, listed = self.context, self.listed(schema)
         settings = engine_settings(context.effective_settings)
         source = separate_data if self.data is None else io.BytesIO(self.data.encode("utf-8", "surrogateescape"))
+        if isinstance(source, FileBlocks):
+            return source.blocks
         if isinstance(source, ClientBlocks):
             columns, memory = listed_columns(schema, listed, settings), memory or Reservation()
             return read_native_blocks(source.request(columns, schema, memory), schema, columns, settings, memory)
@@ -190,13 +203,17 @@ def inserted_blocks(
     statement: InsertStatement,
     schema: TableSchema,
     servers: Servers,
-    data: BinaryIO | ClientBlocks,
+    data: InsertData,
     cancellation: Cancellation,
     memory: Reservation | None = None,
 ) -> Generator[pa.Table]:
+    """Yield the blocks of an INSERT, each of which is deduplicated by itself, and count them in `memory`."""
     memory = memory or Reservation()
     if not isinstance(statement, InsertSelect):
-        yield from statement.blocks(schema, data, memory)
+        for block in statement.blocks(schema, data, memory):
+            if statement.context.profile.strict_input:  # the other readers count a block while they build it
+                memory.hold_block(decoded_bytes(block))
+            yield block
         return
     context = statement.query.context
     result = result_of(statement.query, servers, cancellation)

@@ -1,4 +1,4 @@
-"""The columns and options of an INSERT. `chsim insert` needs them without the modules that run queries."""
+"""The columns and options of an INSERT. `chsim insert` needs the columns without the modules that run queries."""
 
 from __future__ import annotations
 

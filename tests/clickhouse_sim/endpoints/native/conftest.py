@@ -3,13 +3,13 @@ from contextlib import ExitStack
 import pytest
 from clickhouse_driver import Client
 
-from clickhouse_sim.testing import ThrowawayCluster
+from tests.support.cli_cluster import CliCluster
 from tests.support.http_cluster import HttpReplica
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with ThrowawayCluster(2) as started:
+    with CliCluster(2) as started:
         yield started
 
 

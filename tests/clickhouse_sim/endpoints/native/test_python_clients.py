@@ -144,7 +144,7 @@ def test_errors(connect, options, sql, code):
 
 
 def test_the_fixture_fails_over_after_a_crash(chsim_cluster):
-    chsim_cluster.sql("CREATE TABLE t (k UInt8) ENGINE = ReplicatedMergeTree ORDER BY k")
+    chsim_cluster.sql("CREATE TABLE t ON CLUSTER default (k UInt8) ENGINE = ReplicatedMergeTree ORDER BY k")
     chsim_cluster.inject("kill-after-commit")
     with Client(chsim_cluster.host, chsim_cluster.native_port) as client:
         with pytest.raises(EOFError):

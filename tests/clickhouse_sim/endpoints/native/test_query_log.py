@@ -9,9 +9,9 @@ import pytest
 from clickhouse_driver.errors import ServerException
 
 from clickhouse_sim.access.redaction import without_passwords
-from replica.api.commands import ReportQuery
 from replica.api.errors import QueryWasCancelled
 from replica.storage.telemetry import query_log
+from replica.storage.telemetry.query_log import QueryReport
 from tests.support.http_cluster import wait_until
 
 ENDLESS = "SELECT count() FROM system.numbers WHERE NOT ignore(sleep(0.01))"
@@ -106,17 +106,13 @@ def test_kill_query_spares_itself(http):
     assert "SHOW PROCESSLIST" in http.sql("SHOW PROCESSLIST FORMAT CSV")
 
 
-def test_the_log_is_bounded_and_forgets_a_client_that_stops_reporting(monkeypatch):
+def test_the_log_is_bounded(monkeypatch):
     monkeypatch.setattr(query_log, "MAX_ENTRIES", 3)
     monkeypatch.setattr(query_log, "MAX_CHARACTERS", 100)
-    now = 0.0
-    log = query_log.QueryLog(SimpleNamespace(now=lambda: now))
+    log = query_log.QueryLog(SimpleNamespace(now=lambda: 0.0))
     for name in "abcd":
-        log.report(ReportQuery("QueryStart", name, "", "", "", ""))
+        log.post(QueryReport("QueryStart", name, "", "", "", ""), None)
     assert [each.query.query_id for each in log.entries()] == ["b", "c", "d"]
-    now = 9.0
-    log.report(ReportQuery("QueryStart", "a", "", "", "", ""))
-    log.report(ReportQuery("QueryFinish", "b", "x" * 99, "", "", ""))
+    log.post(QueryReport("QueryFinish", "b", "x" * 99, "", "", ""), None)
     assert len(log.entries()) == 1
-    now = 11.0
-    assert [(each.query.query_id, each.time - each.started) for each in log.running()] == [("a", 11.0)]
+    assert [each.query.query_id for each in log.running()] == ["a", "c", "d"]

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import MemoryLimitExceeded
 from replica.definition.metadata.settings import ServerSettings
 from replica.storage.runtime.insert_memory import INSERT_MEMORY, InsertMemory
+from tests.support.cli_cluster import CliCluster
 from tests.support.http_cluster import HttpReplica
 
 MIB = 2**20
@@ -28,7 +28,7 @@ def test_an_insert_counts_its_data_and_five_times_its_largest_block():
 
 def test_an_insert_is_refused_while_others_hold_the_servers_memory(monkeypatch):
     monkeypatch.setattr(INSERT_MEMORY, "settings", replace(INSERT_MEMORY.settings, max_server_insert_memory_mib=20))
-    with ThrowawayCluster(1) as cluster:
+    with CliCluster(1) as cluster:
         http = HttpReplica(cluster.url)
         table = http.create()
         row, query = b"1," + b"a" * MIB, f"INSERT INTO {table} FORMAT CSV"

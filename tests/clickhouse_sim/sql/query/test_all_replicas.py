@@ -2,15 +2,15 @@
 
 import pytest
 
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import NotImplementedInModel
+from tests.support.cli_cluster import CliCluster
 
 ALL = "clusterAllReplicas(default, system.one)"
 
 
 @pytest.fixture(scope="module")
 def two():
-    with ThrowawayCluster(2) as cluster:
+    with CliCluster(2) as cluster:
         cluster.sql("""
             CREATE TABLE own ON CLUSTER default (k UInt8, s String) ENGINE = Join(ANY, LEFT, k);
             CREATE TABLE same ON CLUSTER default (k UInt8, s String, INDEX i s TYPE text(tokenizer = ngrams(2)))

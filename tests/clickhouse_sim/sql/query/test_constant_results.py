@@ -14,11 +14,11 @@ from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.query.sources.sources import GivenSource
 from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.context import CLICKHOUSE, Context
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import BadArguments, QueryWasCancelled
 from replica.definition.sql_engine.connection import ChildConnection
 from replica.definition.sql_engine.syntax import parse
 from replica.protocol.configured import UserProfile
+from tests.support.cli_cluster import CliCluster
 
 CONTEXT = Context(profile=CLICKHOUSE)
 SETTING = "SELECT value, changed, readonly, min, max FROM system.settings WHERE name = 'async_insert'"
@@ -146,7 +146,7 @@ def test_clients_repeat_without_the_engine_and_see_a_changed_table(monkeypatch):
             assert native.execute("DESCRIBE t") == rows
             return [row[:2] for row in rows]
 
-    with ThrowawayCluster(1) as cluster:
+    with CliCluster(1) as cluster:
         cluster.sql("CREATE TABLE t (a UInt8) ENGINE = MergeTree ORDER BY a")
         assert described() == [("a", "UInt8")]
         with monkeypatch.context() as patch:

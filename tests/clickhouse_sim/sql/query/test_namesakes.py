@@ -3,8 +3,8 @@
 import pytest
 
 from clickhouse_sim.sql.query.mirror.cache import MIRRORS
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.definition.sql_engine.engine import ENGINE
+from tests.support.cli_cluster import CliCluster
 
 pytestmark = pytest.mark.slow
 
@@ -15,7 +15,7 @@ def test_the_engine_never_holds_names_that_differ_only_in_case(monkeypatch):
     MIRRORS.stop_engines()
     process = ENGINE.start()
     monkeypatch.setattr(process, "ignores_case", True)
-    with ThrowawayCluster(replicas=1) as cluster:
+    with CliCluster(replicas=1) as cluster:
         cluster.sql("CREATE DATABASE d; CREATE DATABASE D; CREATE DATABASE Default")
         for name, value in TABLES.items():
             cluster.sql(f"CREATE TABLE {name} (n UInt8) ENGINE = MergeTree ORDER BY n")

@@ -5,11 +5,11 @@ import pytest
 from clickhouse_sim.sql.query.results.result import QueryResult
 from clickhouse_sim.sql.query.sources.sources import GivenSource
 from clickhouse_sim.sql.session.context import Context
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import AccessDenied
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.guard import check_access
 from replica.definition.sql_engine.syntax import parse
+from tests.support.cli_cluster import CliCluster
 
 BINARY_TYPES = {"output_format_binary_encode_types_in_binary_format": "1"}
 
@@ -53,7 +53,7 @@ def test_the_suggestions_of_clickhouse_client():
         "CROSS JOIN system.aggregate_function_combinators AS c WHERE is_aggregate ELSE null('x String')"
     )
     union = " UNION ALL ".join(f"SELECT * FROM viewIfPermitted({each})" for each in views)
-    with ThrowawayCluster(1) as cluster:
+    with CliCluster(1) as cluster:
         cluster.sql("CREATE TABLE my_table (my_column UInt8) ENGINE = MergeTree ORDER BY ()")
         rows = cluster.sql(rf"SELECT DISTINCT arrayJoin(extractAll(name, '\\w{{2,}}')) FROM ({union})")
     expected = {"my_table", "my_column", "replica", "uniqIf", "max_threads", "index_granularity", "PREWHERE"}

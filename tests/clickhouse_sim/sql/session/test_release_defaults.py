@@ -5,11 +5,11 @@ import json
 import pytest
 
 from clickhouse_sim.sql.statements.insert.insert import THROW_IF_ASYNC_VIEW_DEDUPLICATION
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.definition.metadata.settings import SETTINGS
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.rows import create_table
 from tests.replica.definition.sql_engine.test_rows import VALUES
+from tests.support.cli_cluster import CliCluster
 from tests.support.http_cluster import HttpReplica
 
 pytestmark = pytest.mark.slow
@@ -19,7 +19,7 @@ ALL_SETTINGS = "SELECT name, value FROM system.settings WHERE alias_for = '' FOR
 
 @pytest.fixture(scope="module")
 def current():
-    with ThrowawayCluster(1) as cluster:
+    with CliCluster(1) as cluster:
         yield HttpReplica(cluster.url)
 
 
@@ -30,7 +30,7 @@ def release(request):
 
 @pytest.fixture(scope="module")
 def cluster(release):
-    with ThrowawayCluster(1, clickhouse_version=release) as cluster:
+    with CliCluster(1, clickhouse_version=release) as cluster:
         yield cluster
 
 

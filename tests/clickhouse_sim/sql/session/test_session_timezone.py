@@ -5,19 +5,19 @@ from datetime import date
 import pyarrow as pa
 import pytest
 
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import NotImplementedInModel
 from replica.definition.expression.compile import compile_expression
 from replica.definition.expression.dates import OF_DAYS
 from replica.definition.expression.engine_evaluator import compile_in_engine
 from replica.schema import Column, TableSchema, conform, parse_type
+from tests.support.cli_cluster import CliCluster
 
 TOKYO = "SET session_timezone = 'Asia/Tokyo'"
 
 
 @pytest.fixture(scope="module")
 def server():
-    with ThrowawayCluster(1) as cluster:
+    with CliCluster(1) as cluster:
         cluster.sql("CREATE TABLE existing (k UInt8) ENGINE = MergeTree ORDER BY k")
         yield cluster
 

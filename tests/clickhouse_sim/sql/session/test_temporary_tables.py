@@ -2,8 +2,8 @@
 
 import pytest
 
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import ClickHouseError
+from tests.support.cli_cluster import CliCluster
 from tests.support.cluster import Cluster
 from tests.support.sql_session import SqlSession
 
@@ -86,7 +86,7 @@ async def test_a_refused_statement_changes_neither_table(cluster: Cluster) -> No
 
 @pytest.mark.slow
 def test_a_script_that_is_parsed_in_advance_follows_creates_and_drops() -> None:
-    with ThrowawayCluster(replicas=2) as cluster:
+    with CliCluster(replicas=2) as cluster:
         rows = cluster.sql(
             """CREATE TABLE t (k UInt8) ENGINE = Memory; CREATE TEMPORARY TABLE t AS SELECT 1 AS k;
             INSERT INTO t VALUES (2); INSERT INTO default.t SELECT k * 10 FROM t; DROP TABLE t;

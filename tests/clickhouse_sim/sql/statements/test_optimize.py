@@ -8,10 +8,10 @@ import pytest
 
 from clickhouse_sim.sql.statements.alter.optimize import Optimization
 from clickhouse_sim.sql.statements.parse import parse_statements
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.commands import ColumnDefinition, OptimizeTable
 from replica.api.errors import BadArguments, CannotAssignOptimize, ClickHouseError, NoSuchColumnInTable
 from replica.schema import TableSchema
+from tests.support.cli_cluster import CliCluster
 from tests.support.cluster import Cluster
 
 SCHEMA = TableSchema.from_definitions([ColumnDefinition(name, "UInt8") for name in ("a", "b", "c")])
@@ -92,7 +92,7 @@ def test_bad_statements(text: str, name: str, message: str) -> None:
 
 def test_only_final_over_no_partitions_is_not_a_noop() -> None:
     optimize = "OPTIMIZE TABLE {} {} SETTINGS optimize_throw_if_noop = 1".format
-    with ThrowawayCluster(1) as cluster:
+    with CliCluster(1) as cluster:
         for engine in ("MergeTree", "ReplicatedMergeTree"):
             cluster.sql(f"CREATE TABLE {engine} (a UInt8) ENGINE = {engine} PARTITION BY a ORDER BY a")
             cluster.sql(optimize(engine, "FINAL"))

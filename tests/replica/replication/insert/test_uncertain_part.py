@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 
-from replica.api.commands import Action, BlockOutcome, InsertStatus, ReportQuery
-from replica.api.commands.clients import QUERY_START
+from replica.api.commands import Action, BlockOutcome, InsertStatus
 from replica.api.errors import (
     ClickHouseError,
     PartIsTemporarilyLocked,
@@ -17,6 +16,7 @@ from replica.api.errors import (
     TimeoutExceeded,
     UnexpectedZooKeeperError,
 )
+from replica.storage.telemetry.query_log import QUERY_START, QueryReport
 from tests.replica.replication.insert.test_unknown_status import STEPS, Fault, insert
 from tests.support.cluster import IMPATIENT, SESSION_SECONDS, Cluster, eventually, rows
 
@@ -130,7 +130,7 @@ async def test_the_overflow_mode_break_does_not(cluster):
 async def test_kill_query_ends_the_retries(cluster):
     inserting = await start_insert_in_outage(cluster, "commit", query_id="q")
     queries = cluster.state("r1").server.queries
-    queries.report(ReportQuery(QUERY_START, "q", "", "", "", "", {}, {}))
+    queries.post(QueryReport(QUERY_START, "q", "", "", "", ""), None)
     queries.kill("q")
     assert isinstance((await inserting).failure(), QueryWasCancelled)
     assert await cluster.replicas["r1"].count() == 1

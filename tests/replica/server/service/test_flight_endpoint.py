@@ -117,7 +117,8 @@ def server() -> FakeServer:
 
 @pytest.fixture
 async def endpoint(server: FakeServer) -> AsyncIterator[Endpoint]:
-    endpoint = Endpoint(server)
+    endpoint = Endpoint()
+    endpoint.attach(server)
     yield endpoint
     await endpoint.stop()
 
@@ -397,7 +398,8 @@ async def test_a_server_that_stops_aborts_the_insert(endpoint: Endpoint, server:
 
 
 async def test_an_idle_insert_does_not_keep_a_server_from_stopping(server: FakeServer) -> None:
-    endpoint = Endpoint(server)
+    endpoint = Endpoint()
+    endpoint.attach(server)
 
     with (
         EndpointClient(f"127.0.0.1:{endpoint.port}") as client,
@@ -411,7 +413,8 @@ async def test_an_idle_insert_does_not_keep_a_server_from_stopping(server: FakeS
 
 
 async def test_a_stopping_server_takes_no_more_blocks(server: FakeServer) -> None:
-    endpoint = Endpoint(server)
+    endpoint = Endpoint()
+    endpoint.attach(server)
     with (
         EndpointClient(f"127.0.0.1:{endpoint.port}") as client,
         client.insert("db", "t", SCHEMA) as statement,
@@ -483,7 +486,8 @@ SERVER_PROCESS = textwrap.dedent(
             return BlockOutcome(source_number, block.num_rows, ())
 
     async def main():
-        endpoint = Endpoint(Server())
+        endpoint = Endpoint()
+        endpoint.attach(Server())
         print(endpoint.port, flush=True)
         await asyncio.to_thread(input)
         await endpoint.stop()

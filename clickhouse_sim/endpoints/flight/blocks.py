@@ -1,25 +1,21 @@
-"""Report the outcome of each inserted block for `sql` and `insert`."""
+"""Describe the outcome of an inserted block, and what a retry would do."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import asdict
 from typing import Any
 
-from clickhouse_sim.cli.output.lines import WIDTH, wrapped
-from clickhouse_sim.cli.output.messages import narrate, row_count
-from clickhouse_sim.cli.output.render import PrintRecord
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ShardOutcome, ViewOutcome
-from replica.api.errors import Aborted, ClickHouseError, NetworkError, UnknownStatusOfInsert
+from replica.api.errors import UnknownStatusOfInsert
 from replica.dedup.mode import deduplication_of
 from replica.protocol.plurals import counted
 
 _USUAL = str(deduplication_of(InsertOptions()))
 
 
-def show_outcome(outcome: BlockOutcome, print_record: PrintRecord) -> None:
-    """Print the record of one block."""
+def outcome_values(outcome: BlockOutcome) -> dict[str, Any]:
+    """Return the record of a block, for programs."""
     values = {
         "block": outcome.source_number,
         "rows": outcome.rows,
@@ -31,20 +27,18 @@ def show_outcome(outcome: BlockOutcome, print_record: PrintRecord) -> None:
     }
     if outcome.shards:
         values["shards"] = [{**_fields(each), "status": each.status.value} for each in outcome.shards]
-    elif outcome.source_number and not outcome.rows:
-        return  # the end of a foreground insert, with nothing left to send
+    return values
+
+
+def outcome_text(outcome: BlockOutcome) -> str:
+    """Return what became of a block in its table, shards and views, for people."""
     placed = {part.shard for part in outcome.parts}
     held = [each for each in outcome.shards if each.shard not in placed and not outcome.views]
     results = ", ".join(
         [*map(_part_result, outcome.parts), *(f"shard {each.shard}: sent with later rows" for each in held)]
     )
     in_views = "".join(f"; {_name(view)}: {_view_result(view)}" for view in outcome.views)
-    print_record(values, _block_text(outcome.source_number, outcome.rows, results + in_views))
-
-
-def _block_text(number: int, rows: int, result: str) -> str:
-    prefix = f"block {number:>4}  {row_count(rows, 9)}  "
-    return "\n".join(wrapped(result, WIDTH, prefix)) or prefix
+    return results + in_views
 
 
 def _fields(outcome: PartOutcome | ViewOutcome | ShardOutcome) -> dict[str, Any]:
@@ -58,42 +52,18 @@ def _records(parts: Sequence[PartOutcome]) -> list[dict[str, Any]]:
     return [{**_fields(part), "status": part.status.value} for part in parts]
 
 
-def narrate_deduplication(outcome: BlockOutcome) -> None:
-    """Print the unusual: a setting that changed deduplication, queued rows, and the warnings of parts."""
+def outcome_notes(outcome: BlockOutcome) -> Iterator[str]:
+    """Yield the unusual: a setting that changed deduplication, queued rows, and the warnings of parts."""
     if outcome.deduplication not in ("", _USUAL):
-        narrate(f"Deduplication was {outcome.deduplication}.")
+        yield f"Deduplication was {outcome.deduplication}."
     others = {view.deduplication: view for view in outcome.views if view.deduplication != outcome.deduplication}
     for view in others.values():
-        narrate(f"For {_name(view)}, deduplication was {view.deduplication}.")
+        yield f"For {_name(view)}, deduplication was {view.deduplication}."
     for table in {each.table: None for each in outcome.shards if each.queue_file}:
-        narrate(f"Queued rows wait on the initiator's disk. To send them now: SYSTEM FLUSH DISTRIBUTED {table}")
+        yield f"Queued rows wait on the initiator's disk. To send them now: SYSTEM FLUSH DISTRIBUTED {table}"
     parts = [*outcome.parts, *(part for view in outcome.views for part in view.parts)]
     for warning in {part.warning: None for part in parts if part.warning}:
-        narrate(f"Warning: {warning}.")
-
-
-UNANSWERED = (NetworkError, Aborted, KeyboardInterrupt)
-"""The errors that can interrupt the wait for a block's response."""
-
-
-@contextmanager
-def reporting_unknown_status(number: int, rows: int, print_record: PrintRecord) -> Iterator[None]:
-    """Wrap the wait for a response. If it is interrupted, the block's status is *unknown*."""
-    try:
-        yield
-    except UNANSWERED as end:
-        why = end.message if isinstance(end, ClickHouseError) else "interrupted before the server responded"
-        values = {
-            "block": number,
-            "rows": rows,
-            "status": InsertStatus.UNKNOWN.value,
-            "deduplication": "",
-            "data_hash_computations": 0,
-            "parts": [],
-            "views": [],
-        }
-        print_record(values, _block_text(number, rows, f"{InsertStatus.UNKNOWN.value}: {why}"))
-        raise
+        yield f"Warning: {warning}."
 
 
 def require_stored(options: InsertOptions, outcome: BlockOutcome) -> None:

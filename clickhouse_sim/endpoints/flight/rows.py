@@ -7,7 +7,7 @@ from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
 from dataclasses import replace
 
-from clickhouse_sim.client.query import Reply
+from clickhouse_sim.client.script import Reply
 from clickhouse_sim.sql.execute.progress import Summary
 from clickhouse_sim.sql.query.results.answer import NO_ROWS, first_rows, row_count
 from clickhouse_sim.sql.query.results.result import QueryResult
@@ -51,14 +51,14 @@ def replies(
             for data in _finished(_counted(outputs, summary), output_format):
                 yield Reply.TEXT, data
         if not summary.result_rows:
-            yield Reply.WARNING, NO_ROWS.encode()
+            yield Reply.NOTE, NO_ROWS.encode()
     else:
         text = result.answer_text()
         summary.result_rows = row_count(text)
         yield Reply.ROWS, first_rows(text, _PRETTY_ROWS)
         if summary.result_rows > _PRETTY_ROWS:
             note = f"These are the first {_PRETTY_ROWS:,} of {summary.result_rows:,} rows."
-            yield Reply.WARNING, f"{note} To see all, use --format csv.".encode()
+            yield Reply.NOTE, f"{note} To see all, use --format csv.".encode()
 
 
 def _counted(outputs: Iterable[Output], summary: Summary) -> Iterator[bytes]:

@@ -1,0 +1,1 @@
+"""The endpoint of `chsim sql` and `chsim insert`. `client/script.py` has its protocol."""
