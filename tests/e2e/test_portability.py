@@ -21,7 +21,8 @@ import sys
 
 def test_replication(chsim_cluster):
     assert sys.platform == "darwin"
-    chsim_cluster.sql("CREATE TABLE t ON CLUSTER default (id UInt64) ENGINE = ReplicatedMergeTree ORDER BY id; INSERT INTO t VALUES (1)")
+    chsim_cluster.sql("CREATE TABLE t ON CLUSTER default (id UInt64) ENGINE = ReplicatedMergeTree ORDER BY id")
+    chsim_cluster.sql("INSERT INTO t VALUES (1)")
     chsim_cluster.wait_until_synced()
     assert chsim_cluster.sql("SELECT id FROM t", replica="r2") == [(1,)]
 """

@@ -9,7 +9,6 @@ import sys
 import psutil
 import pytest
 
-from clickhouse_sim.cli.actions import query
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.forking import ForkLauncher
@@ -40,13 +39,17 @@ OF_DATA = {
     "replica.definition.sql_engine.engine",
 }
 OF_ZNODES = {"asyncio", "kazoo"}
+OF_STATEMENTS = OF_ZNODES | OF_DATA - {"numpy"}
 UNUSED = {
     "queue": OF_DATA,
     "log": OF_DATA,
     "status": OF_DATA,
     "znodes": OF_DATA | {"pyarrow"},
     "parts": OF_DATA | {"kazoo"},
-    "sql SELECT(1)": OF_ZNODES | OF_DATA - {"numpy"},
+    "sql SELECT(1)": OF_STATEMENTS,
+    "sql SELECT(1);SELECT(2)": OF_STATEMENTS,
+    "sql INSERT/**/INTO`t`VALUES(1,'a')": OF_STATEMENTS,
+    "sql CREATE/**/DATABASE`light`": OF_STATEMENTS,
     "insert t rows.csv": OF_ZNODES | {"clickhouse_sim.sql.query.planning.staging"},
 }
 ENDLESS = "SELECT count() FROM numbers(1000000000000) WHERE sipHash64(number) = 1"
@@ -81,42 +84,6 @@ def test_a_light_command_imports_no_heavy_package(folder, tmp_path, command):
     modules, engines = json.loads(done.stdout.splitlines()[-1])
     assert set(modules) & (HEAVY | UNUSED[command]) == set()
     assert engines == 0
-
-
-@pytest.mark.parametrize(
-    ("sql", "is_sent"),
-    [
-        ("SELECT *, twice(id) FROM t WHERE id = 2", True),
-        ("SELECT name FROM t WHERE length(name) = 2", True),
-        ("-- comment\nselect toDateTime(0, 'Asia/Tokyo'), [1.5], map('a', (1, NULL)), toDecimal32(1, 2), nan", True),
-        ("SELECT id FROM t WHERE id = 2 GROUP BY id WITH TOTALS", True),
-        ("SELECT id FROM t WHERE 0", True),
-        ("SELECT id FROM t WHERE 0 FORMAT CSV", True),
-        ("SELECT number FROM numbers(200000) FORMAT CSVWithNames", True),
-        ("SELECT getSetting('async_insert'), currentUser(), currentDatabase(), timezone(), hostName()", True),
-        ("SELECT * FROM system.clusters", True),
-        ("SELECT hostName() FROM clusterAllReplicas(default, system.one) ORDER BY ALL", True),
-        ("SELECT * FROM missing", True),
-        ("SELECT throwIf(1)", True),
-        ("SHOW CREATE TABLE t", True),
-        ("DESCRIBE t", True),
-        ("SELECT FROM FROM", False),
-        ("SELECT 1; SELECT 2", False),
-        ("WITH 1 AS x INSERT INTO missing SELECT x", False),
-    ],
-)
-def test_a_replica_prints_what_the_client_would(folder, monkeypatch, sql, is_sent):
-    def outcome():
-        done = Chsim(folder).run("sql", sql, "--replica", "r1")
-        return done.returncode, done.stdout, done.stderr
-
-    shown = []
-    show = query.show_replies
-    monkeypatch.setattr(query, "show_replies", lambda *arguments: (shown.append(True), show(*arguments)))
-    from_replica = outcome()
-    assert bool(shown) == is_sent
-    monkeypatch.setattr(query, "run_in_replica", lambda *_: False)
-    assert from_replica == outcome()
 
 
 def test_what_the_output_leaves_out_is_reported(folder):

@@ -31,9 +31,9 @@ class Chsim:
             [*_COMMAND, *arguments], env=self._environment, capture_output=True, text=True, check=False, timeout=300
         )
 
-    def begin(self, *arguments: str) -> subprocess.Popen[bytes]:
+    def begin(self, *arguments: str, **options: Any) -> subprocess.Popen[bytes]:
         """Run it beside the test, which is to end it."""
-        return subprocess.Popen([*_COMMAND, *arguments], env=self._environment, stderr=subprocess.DEVNULL)
+        return subprocess.Popen([*_COMMAND, *arguments], env=self._environment, stderr=subprocess.DEVNULL, **options)
 
     def records(self, *arguments: str) -> list[dict[str, Any]]:
         done = self.run(*arguments)

@@ -24,6 +24,7 @@ from clickhouse_sim.sql.execute.implied import (
 )
 from clickhouse_sim.sql.execute.new_definition import check_definition
 from clickhouse_sim.sql.execute.on_cluster.statement import cluster_members, run_on_cluster
+from clickhouse_sim.sql.execute.permissions import permitted
 from clickhouse_sim.sql.execute.replacement import dropped_on_failure, lacking, replacement
 from clickhouse_sim.sql.execute.results import (
     DdlOutcome,
@@ -44,7 +45,6 @@ from clickhouse_sim.sql.query.sources.sources import SYSTEM, GivenSource
 from clickhouse_sim.sql.query.sources.system_views import constant_select
 from clickhouse_sim.sql.servers import Member, Replica, Servers, has_table
 from clickhouse_sim.sql.session.cancellation import Cancellation
-from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.session import ContextChange, Session
 from clickhouse_sim.sql.session.setting_rules import for_fixed_rows
 from clickhouse_sim.sql.statements.alter.alter import check_modify_query
@@ -98,8 +98,6 @@ from replica.api.commands.tables import ALREADY_MERGED
 from replica.api.errors import (
     CannotAssignOptimize,
     NetworkError,
-    QueryIsProhibited,
-    Readonly,
     UnknownDatabase,
     UnknownTable,
 )
@@ -136,7 +134,7 @@ class Dispatcher:
 
     def execute(self, parsed: Parsed) -> Generator[Result]:
         """Run each step as its result is requested. Raises ClickHouseError."""
-        _check_permissions(parsed, self.session.context)
+        parsed = permitted(parsed, self.servers)
         if parsed.tree and not parsed.context.profile.is_stored:  # a task of a DDL log has no tree
             for step in parsed.steps:
                 self._check_as_initiator(step, parsed)
@@ -403,20 +401,3 @@ def _require_merge(rows: Sequence[Mapping[str, Any]]) -> None:
 
 def is_read_only(parsed: Parsed) -> bool:
     return all(isinstance(step, Question | ContextChange) for step in parsed.steps)
-
-
-def _check_permissions(parsed: Parsed, session: Context) -> None:
-    """Enforce `readonly` and `allow_ddl`. A statement cannot lift the restrictions of its session."""
-    contexts = (session, parsed.context)
-    if any(each.is_on("readonly") for each in contexts) and not is_read_only(parsed):
-        raise Readonly("Cannot execute query in readonly mode")
-    if parsed.on_cluster and not all(each.is_on("allow_distributed_ddl", default=True) for each in contexts):
-        raise QueryIsProhibited("Distributed DDL queries are prohibited: set allow_distributed_ddl = 1")
-    for step in parsed.steps:
-        if isinstance(step, ContextChange):
-            if session.is_on("readonly") and not step.applied_to(session).is_on("readonly"):
-                raise Readonly("Cannot modify 'readonly' setting in readonly mode")
-        elif not isinstance(step, Question | InsertStatement | Optimization | KillQueries) and not all(
-            each.is_on("allow_ddl", default=True) for each in contexts
-        ):
-            raise QueryIsProhibited("Cannot execute query. DDL queries are prohibited")

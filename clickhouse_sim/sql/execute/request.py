@@ -17,6 +17,7 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.streams import prepended
 from clickhouse_sim.sql.execute.dispatch import Dispatcher, is_read_only
+from clickhouse_sim.sql.execute.permissions import permitted
 from clickhouse_sim.sql.execute.progress import Progress, Summary
 from clickhouse_sim.sql.execute.results import HostStatuses, PendingInsert, Result
 from clickhouse_sim.sql.query.results.result import QueryResult
@@ -30,7 +31,7 @@ from clickhouse_sim.sql.statements.parse import Parsed, parse_script, parse_stat
 from clickhouse_sim.sql.text.lexer import tokens
 from clickhouse_sim.sql.text.script import StatementText, is_insert, next_statement, split_script
 from replica.api.commands import BlockOutcome
-from replica.api.errors import ClickHouseError, MemoryLimitExceeded, Readonly, SqlSyntaxError
+from replica.api.errors import ClickHouseError, MemoryLimitExceeded, SqlSyntaxError
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.protocol.time_zone import SERVER_ZONE
 
@@ -166,9 +167,7 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     context = replace(change.applied_to(dispatcher.session.context), user=request.user, query_id=request.query_id)
     context = replace(context, functions=partial(stored_functions, dispatcher.servers))
     parsed = parse_statement(StatementText(sql), context)
-    if (request.readonly or context.is_on("readonly")) and not is_read_only(parsed):
-        advice = ". For queries over HTTP, method GET implies readonly: use POST" if request.readonly else ""
-        raise Readonly(f"Cannot execute query in readonly mode{advice}")
+    parsed = permitted(parsed, dispatcher.servers, is_http_get=request.readonly)
     parsed = dispatcher.with_listed_cluster(parsed)  # an observer must see only the servers that run the statement
     dispatcher = replace(dispatcher, servers=request.observer.parsed(parsed, dispatcher.servers))
     dispatcher.require_database(request.database or "default")

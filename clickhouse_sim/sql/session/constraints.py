@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 from clickhouse_sim.sql.session.query_settings import amount, default_of
-from replica.api.errors import Readonly, error_class
+from replica.api.errors import QueryIsProhibited, Readonly, error_class
 from replica.protocol.configured import UserProfile
 
 _NUMBER = re.compile(r"(?i)[0-9]+(\.[0-9]+)?([kmgt]i?)?|true|false")
@@ -41,6 +41,15 @@ def check_unchanged(profile: UserProfile, current: Mapping[str, str], changes: M
         is_changed = _normal(value) != _normal(current.get(name, default_of(name)))
         if is_changed and name not in changeable_in_readonly(profile):
             raise Readonly(f"Cannot modify '{name}' setting in readonly mode: readonly = 2 allows that")
+
+
+def check_restrictions_stay(current: Mapping[str, str], changes: Mapping[str, str]) -> None:
+    """Keep a client from changing `readonly` or `allow_ddl` once they restrict it."""
+    readonly, allow_ddl = current.get("readonly", "0"), current.get("allow_ddl", "1")
+    if _normal(readonly) != 0 and _normal(changes.get("readonly", readonly)) != _normal(readonly):
+        raise Readonly("Cannot modify 'readonly' setting in readonly mode")
+    if _normal(allow_ddl) == 0 and _normal(changes.get("allow_ddl", allow_ddl)) != 0:
+        raise QueryIsProhibited("Cannot modify 'allow_ddl' setting when DDL queries are prohibited for the user")
 
 
 def _number(text: str) -> float:

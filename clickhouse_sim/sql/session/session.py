@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from clickhouse_sim.sql.session.constraints import check_constraints, check_unchanged
+from clickhouse_sim.sql.session.constraints import check_constraints, check_restrictions_stay, check_unchanged
 from clickhouse_sim.sql.session.context import CLICKHOUSE, Context, Profile, name_at
 from clickhouse_sim.sql.session.query_settings import canonical_name, checked_settings, default_of, setting_type
 from clickhouse_sim.sql.session.temporary.tables import TemporaryTables
@@ -85,19 +85,27 @@ def checked_changes(settings: Mapping[str, str]) -> dict[str, str]:
 
 def check_inner_settings(tree: Node, context: Context) -> None:
     """Check every SETTINGS clause of a statement against the constraints. Raises as `check_constraints`."""
-    if not (context.profile.of_user.has_constraints or context.has_fixed_settings):
+    if not _is_restricted(context):
         return
     for node in walk(tree):
         if node["type"] == "SetQuery" and node is not tree:
             _check_changes(settings_of(node), context)
 
 
+def _is_restricted(context: Context) -> bool:
+    """Return whether a change of a setting could be refused. Most sessions can skip the checks."""
+    return context.profile.of_user.has_constraints or bool(context.settings.keys() & {"readonly", "allow_ddl"})
+
+
 def _check_changes(changes: Mapping[str, str], context: Context) -> None:
-    if (profile := context.profile.of_user).has_constraints or context.has_fixed_settings:
-        known = {canonical_name(name): value for name, value in changes.items() if setting_type(name)}
-        if context.has_fixed_settings:
-            check_unchanged(profile, context.effective_settings, known)
-        check_constraints(profile, context.effective_settings, known)
+    if not _is_restricted(context):
+        return
+    profile, current = context.profile.of_user, context.effective_settings
+    known = {canonical_name(name): value for name, value in changes.items() if setting_type(name)}
+    if context.has_fixed_settings:
+        check_unchanged(profile, current, known)
+    check_restrictions_stay(current, known)
+    check_constraints(profile, current, known)
 
 
 def parse_change(node: Node) -> ContextChange:

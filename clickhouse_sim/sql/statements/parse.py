@@ -61,6 +61,7 @@ class Parsed:
     cluster: str = ""  # the name after ON CLUSTER
     missed_cluster: str = ""  # set by the dispatcher: see `use_cluster`
     sql: str = ""  # as the client sent it, without data
+    is_permitted: bool = False  # set by the dispatcher: see `permitted`
     is_listed: bool = False  # set by the dispatcher: the cluster is in system.clusters
     tree: Node = field(default_factory=dict)  # of a statement that may enter a DDL log
 
