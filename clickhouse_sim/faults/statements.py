@@ -1,4 +1,4 @@
-"""The faults that depend on a statement's text or client. They fire only over HTTP and the native protocol."""
+"""The faults that depend on a statement's text or client."""
 
 from __future__ import annotations
 

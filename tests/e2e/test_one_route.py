@@ -63,13 +63,19 @@ def test_the_time_limit_of_the_server_applies(chsim, table, script):
 
 
 def test_a_read_only_profile_refuses_a_file(tmp_path, rows):
-    chsim, users = Chsim(tmp_path / "cluster"), tmp_path / "users.xml"
-    users.write_text("<clickhouse><profiles><default><readonly>1</readonly></default></profiles></clickhouse>")
+    chsim, config = Chsim(tmp_path / "cluster"), tmp_path / "config.xml"
+    cluster = "<remote_servers><main><shard><replica><host>r1</host></replica></shard></main></remote_servers>"
+
+    def start(readonly):
+        profile = f"<profiles><default><readonly>{readonly}</readonly></default></profiles>"
+        config.write_text(f"<clickhouse>{cluster}{profile}</clickhouse>")
+        chsim.records("up", "--config", str(config))
+
     try:
-        chsim.records("up", "--replicas", "1")
+        start(readonly=0)
         chsim.sql("CREATE TABLE t (k UInt8) ORDER BY k")
         chsim.run("down")
-        chsim.records("up", "--config", str(users))
+        start(readonly=1)
         for arguments in (["t", rows], ["--create", "t", rows], ["--create", "u", rows]):
             done = chsim.run("insert", *arguments)
             assert (done.returncode, done.stdout) == (1, "")
@@ -98,9 +104,9 @@ def test_a_fault_can_name_a_statement_of_a_script(chsim, table):
 
 @pytest.mark.parametrize("is_file", [False, True])
 def test_a_late_request_is_unknown_and_then_stored(chsim, table, rows, is_file):
-    chsim.records("fault", "late-request", "--replica", "r1", "--table", table, "--seconds", "1")
+    chsim.records("fault", "late-request", "--replica", "r1", "--table", table, "--delay", "1")
     done = chsim.run(*(["insert", table, rows] if is_file else ["sql", f"INSERT INTO {table} VALUES (1), (2)"]))
-    assert '"status":"unknown"' in done.stdout
+    assert '"status": "unknown"' in done.stdout
     assert "may or may not have been stored" in done.stderr
     wait_until(lambda: stored(chsim, table) == [1, 2])
 

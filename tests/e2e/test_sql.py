@@ -14,7 +14,7 @@ from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
-from clickhouse_sim.endpoints.peers import asked_native, peers_in_folder
+from clickhouse_sim.endpoints.peers import asked_native, native_in_folder, peers_in_folder
 from clickhouse_sim.endpoints.servers import EndpointServers
 from clickhouse_sim.sql.execute.request import Request, run_request
 from clickhouse_sim.sql.servers import Member
@@ -128,7 +128,8 @@ def send(folder):
     def send(sql, replica="r1", **fields):
         name, address = Cluster(ClusterFolder(folder)).chosen_replica(replica)
         with EndpointClient(address) as client:
-            servers = EndpointServers(Member(name, address), client, partial(peers_in_folder, folder, name))
+            peers, native = partial(peers_in_folder, folder, name), partial(native_in_folder, folder)
+            servers = EndpointServers(Member(name, address), client, peers, native=native)
             response = run_request(Request(io.BytesIO(sql.encode()), **fields), session, servers)
             return b"".join(response.chunks).decode("utf-8", "surrogateescape")
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     "--statement",
     default="",
     metavar="TEXT",
-    help="Fire at a statement of an HTTP or native client that contains this text, instead of at an insert.",
+    help="Fire at a statement that contains this text, instead of at an insert.",
 )
 @click.option("--skip", type=click.IntRange(0), default=0, help="Let the fault's point pass this many times first.")
 @click.option(

@@ -1,39 +1,38 @@
-"""Run the steps of a parsed statement on the servers that they concern."""
+"""Run the steps of a parsed statement on the servers that they concern.
+
+A statement takes one of three ways. DDL in a Replicated database enters that database's log (`database/`). With ON
+CLUSTER, it enters the DDL queue (`on_cluster/`), whose workers come back here to run it. Any other runs here, step by
+step: on the local server or, for `chsim sql`, on the servers that `implied.py` chooses.
+"""
 
 from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, closing, suppress
+from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-import pyarrow as pa
-
+from clickhouse_sim.sql.execute.create_as_select import FilledTable
 from clickhouse_sim.sql.execute.database.routing import logging_database
 from clickhouse_sim.sql.execute.database.statement import LoggedStatement
 from clickhouse_sim.sql.execute.implied import (
     CatalogChange,
     SomeServers,
+    implied_members,
     is_for_all_shards,
-    is_replicated,
     is_sharded,
-    logged_table,
-    one_per_log,
-    one_per_shard,
+    run_on_members,
 )
 from clickhouse_sim.sql.execute.new_definition import check_definition
 from clickhouse_sim.sql.execute.on_cluster.statement import cluster_members, run_on_cluster
 from clickhouse_sim.sql.execute.permissions import permitted
-from clickhouse_sim.sql.execute.replacement import dropped_on_failure, lacking, replacement
 from clickhouse_sim.sql.execute.results import (
-    DdlOutcome,
     Executed,
     ExecutedOnCluster,
     PendingInsert,
     Result,
     RowCheck,
-    run_on_each,
 )
 from clickhouse_sim.sql.execute.temporary_routing import SessionServers, is_temporary
 from clickhouse_sim.sql.query.columns import select_columns, with_pretty_types
@@ -45,6 +44,7 @@ from clickhouse_sim.sql.query.sources.sources import SYSTEM, GivenSource
 from clickhouse_sim.sql.query.sources.system_views import constant_select
 from clickhouse_sim.sql.servers import Member, Replica, Servers, has_table
 from clickhouse_sim.sql.session.cancellation import Cancellation
+from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.session.session import ContextChange, Session
 from clickhouse_sim.sql.session.setting_rules import for_fixed_rows
 from clickhouse_sim.sql.statements.alter.alter import check_modify_query
@@ -56,10 +56,8 @@ from clickhouse_sim.sql.statements.create.create import DerivedCreate
 from clickhouse_sim.sql.statements.insert.insert import (
     FileBlocks,
     InsertData,
-    InsertSelect,
     InsertStatement,
     inserted_blocks,
-    parse_insert,
 )
 from clickhouse_sim.sql.statements.insert.sharded import as_one_statement, per_shard
 from clickhouse_sim.sql.statements.insert.target import queued_only_if_small, schema_of
@@ -79,7 +77,6 @@ from clickhouse_sim.sql.statements.show.subcolumns import with_subcolumns
 from clickhouse_sim.sql.statements.tables import run_check
 from clickhouse_sim.sql.text.references import identifier
 from replica.api.commands import (
-    AlterTable,
     CheckTable,
     Command,
     CreateReplicatedDatabase,
@@ -88,11 +85,9 @@ from replica.api.commands import (
     DetachTable,
     DropPartition,
     DropTable,
-    InsertOptions,
     ModifyQuery,
     Mutate,
     ShowCreateTable,
-    TableDefinition,
 )
 from replica.api.commands.tables import ALREADY_MERGED
 from replica.api.errors import (
@@ -101,10 +96,7 @@ from replica.api.errors import (
     UnknownDatabase,
     UnknownTable,
 )
-from replica.definition.metadata.releases import ATOMIC_CREATE, is_before
-from replica.definition.sql_engine.syntax import parse
 from replica.replication.mutations.commands import unknown_status
-from replica.schema import TableSchema
 from replica.storage.runtime.insert_memory import INSERT_MEMORY, Reservation
 
 Kill = KillMutations | KillQueries
@@ -123,7 +115,10 @@ _DESCRIBE_COLUMNS = (
 
 @dataclass(frozen=True, slots=True)
 class Dispatcher:
-    """`data` supplies the rows of an INSERT without inline data. With `pinned`, ON CLUSTER is never implied."""
+    """Runs the statements of one session. `data` supplies the rows of an INSERT without inline data.
+
+    With `pinned`, the client has named its server, so ON CLUSTER is never implied.
+    """
 
     servers: Servers
     session: Session
@@ -135,22 +130,27 @@ class Dispatcher:
     def execute(self, parsed: Parsed) -> Generator[Result]:
         """Run each step as its result is requested. Raises ClickHouseError."""
         parsed = permitted(parsed, self.servers)
-        if parsed.tree and not parsed.context.profile.is_stored:  # a task of a DDL log has no tree
+        # The initiator of a task, which has no tree here, has checked it. Stored definitions need no check.
+        if parsed.tree and not parsed.context.profile.is_stored:
             for step in parsed.steps:
                 self._check_as_initiator(step, parsed)
         parsed = self.with_listed_cluster(parsed)
-        if any(logged := [logging_database(step, parsed, self._servers) for step in parsed.steps]):
-            yield from self._execute_logged(parsed, logged)
+        databases = [logging_database(step, parsed, self._servers) for step in parsed.steps]
+        if database := next(filter(None, databases), ""):
+            yield from self._execute_logged(parsed, database)
             return
         if self._is_queued(parsed):
             yield from run_on_cluster(parsed, self._servers, self.cancellation, self.new_uuid)
             return
         for step in parsed.steps:
             self.cancellation.check()
-            with suppress(*((UnknownTable, UnknownDatabase) if parsed.if_exists else ())):
+            try:
                 if parsed.context.is_cloud:
                     sync_sources(step, parsed.context, self._servers)
                 yield from self._step(step, parsed)
+            except (UnknownTable, UnknownDatabase):
+                if not parsed.if_exists:
+                    raise
 
     def _check_as_initiator(self, step: Statement, parsed: Parsed) -> None:
         """Apply the refusals that need the catalog, before any server has changed it."""
@@ -164,8 +164,9 @@ class Dispatcher:
             elif isinstance(step, Mutate) and parsed.tree["type"] == "UpdateQuery":
                 check_lightweight_update(step, parsed.context, replica)
 
-    def _execute_logged(self, parsed: Parsed, databases: Sequence[str]) -> Iterator[Result]:
-        """`databases` has the Replicated database of each step, if any. Only a DROP can name several tables."""
+    def _execute_logged(self, parsed: Parsed, database: str) -> Iterator[Result]:
+        """Run a statement through the log of a Replicated database."""
+        # The tables of DROP TABLE a, b may be in different databases, so each gets a statement of its own.
         if len(parsed.steps) > 1 and parsed.tree["type"] == "DropQuery":
             for step in parsed.steps:
                 assert isinstance(step, DropTable | DropPartition | DetachTable)
@@ -174,8 +175,11 @@ class Dispatcher:
                     tree |= {key: name, f"{key}_ast": identifier(name)}
                 yield from self.execute(replace(parsed, steps=[step], tree=tree))
             return
-        with suppress(*((UnknownTable,) if parsed.if_exists else ())):
-            yield from LoggedStatement(max(databases), parsed, self._servers, self.cancellation, self.new_uuid).run()
+        try:
+            yield from LoggedStatement(database, parsed, self._servers, self.cancellation, self.new_uuid).run()
+        except UnknownTable:
+            if not parsed.if_exists:
+                raise
 
     def with_listed_cluster(self, parsed: Parsed) -> Parsed:
         """Add the name after ON CLUSTER to system.clusters, once."""
@@ -194,6 +198,7 @@ class Dispatcher:
 
     @property
     def _servers(self) -> Servers:
+        """The cluster with the session's temporary tables."""
         return SessionServers(self.servers, self.session.temporary)
 
     def _local(self) -> AbstractContextManager[Replica]:
@@ -207,12 +212,7 @@ class Dispatcher:
             yield result_of(step, self._servers, self.cancellation)
         elif isinstance(step, Question | Kill):
             found = self._kill(step, parsed) if isinstance(step, Kill) else self._answer(step, parsed)
-            if isinstance(step, DescribeTable | DescribeQuery):
-                found = with_subcolumns(found) if parsed.context.is_on("describe_include_subcolumns") else found
-                found = with_pretty_types(found, parsed.context)
-            columns = ", ".join(f"{name} {'UInt8' if name in _FLAGS else 'String'}" for name in found.columns)
-            context = parsed.context if isinstance(step, ShowTables) else for_fixed_rows(parsed.context)
-            yield QueryResult(constant_select(columns, found.rows), context, GivenSource({}))
+            yield _as_query(found, step, parsed.context)
         elif isinstance(step, InsertStatement):
             with INSERT_MEMORY.reservation() as memory:
                 yield from self._insert(step, parsed.context.query_id, memory)
@@ -260,52 +260,29 @@ class Dispatcher:
                     yield PendingInsert(replica, each.database, each.table, options, rows)
 
     def _create_derived(self, step: DerivedCreate, parsed: Parsed, memory: Reservation) -> Iterator[Result]:
+        """Run a CREATE that takes its columns, and perhaps its rows, from another table or from a SELECT."""
         with self._local() as replica:
             definition = step.resolve(replica)
-            name = (definition.database, definition.table)
-            fills = step.fill_select and not (definition.if_not_exists and has_table(replica, *name))
-            selected = select_columns(step.fill_select, parsed.context, replica) if fills else []
-        if not fills:
+            is_kept = definition.if_not_exists and has_table(replica, definition.database, definition.table)
+        if is_kept or not step.fill_select:
             yield self._command(definition, parsed)
             return
-        insert = parse_insert({"select": parse(step.fill_select)}, parsed.context)
-        assert isinstance(insert, InsertSelect)
-        schema = TableSchema.from_definitions(getattr(definition, "columns", ()) or selected)
-        is_implied = self._implies_cluster(parsed) and not is_temporary(definition)
-        servers = self._servers if is_implied else self._only([self._servers.local()])
-        # In older ClickHouse, a failure leaves the table (InterpreterCreateQuery.cpp, `fillTableIfNeeded`).
-        creates_first = is_before(parsed.context.profile.release, ATOMIC_CREATE) and not definition.or_replace
-        if creates_first:
-            yield self._command(definition, parsed)
-        # Otherwise select first: a failure then creates nothing, and OR REPLACE may read the table that it replaces.
-        blocks = {}
-        for member in one_per_shard(servers):
-            source = SomeServers(self._servers, member, self._servers.members())
-            with closing(inserted_blocks(insert, schema, source, self.data, self.cancellation, memory)) as rows:
-                blocks[member.shard] = memory.kept(rows)
-        if creates_first:
-            yield from _fill(definition, servers, insert.options, blocks)
-            return
-        scope, new = servers.members(), lacking(definition, servers)
-        is_free = len(new) == sum(bool(member.address) for member in scope)
-        can_swap = not definition.must_exist if is_free else definition.or_replace
-        if not can_swap or is_temporary(definition) or not isinstance(definition, TableDefinition):
-            yield self._command(definition, parsed)
-            try:
-                with dropped_on_failure(definition, servers, new):
-                    yield from _fill(definition, servers, insert.options, blocks)
-            finally:
-                self.session.note_temporary_tables()
-            return
-        with replacement(definition, str(self.new_uuid()), servers, scope) as temporary:
-            yield from _fill(temporary, servers, insert.options, blocks)
-        if parsed.context.profile.ddl_on_cluster:
-            outcomes = [DdlOutcome(each.name, None) for each in scope if each.address]
-            yield ExecutedOnCluster(definition, outcomes, [each.name for each in scope if not each.address])
-        else:
-            yield Executed(definition, [])
+        is_everywhere = self._implies_cluster(parsed) and not is_temporary(definition)
+        table = FilledTable(
+            definition,
+            step.fill_select,
+            parsed.context,
+            cluster=self._servers,
+            servers=self._servers if is_everywhere else self._only([self._servers.local()]),
+            create=lambda: self._command(definition, parsed),
+        )
+        try:
+            yield from table.run(self.cancellation, memory, self.new_uuid)
+        finally:
+            self.session.note_temporary_tables()  # a failure drops the table again
 
     def _mutate(self, step: Mutate, parsed: Parsed) -> Result:
+        """Start a mutation. If its response is lost, the error says so, because a retry would apply it twice."""
         step = with_initiator_constants(
             step, parsed.context, lambda query: result_of(query, self._servers, self.cancellation).answer()
         )
@@ -331,10 +308,14 @@ class Dispatcher:
         return Answer(step.columns, rows)
 
     def _is_queued(self, parsed: Parsed) -> bool:
-        """`chsim sql` lists what KILL has found, which the queue cannot return, unless a stopped server needs it."""
+        """Return whether the statement enters the DDL queue."""
+        if not parsed.on_cluster:
+            return False
         step = next(iter(parsed.steps), None)
-        if not (parsed.on_cluster and parsed.context.profile.ddl_on_cluster and isinstance(step, Kill)):
-            return parsed.on_cluster
+        if not (parsed.context.profile.ddl_on_cluster and isinstance(step, Kill)):
+            return True
+        # `chsim sql` lists what KILL has found, which the queue cannot return. It uses the queue only for a stopped
+        # server, which must still kill its mutations when it starts.
         members = cluster_members(parsed.cluster, self._servers)[1]
         return isinstance(step, KillMutations) and not step.test and not all(each.address for each in members)
 
@@ -347,32 +328,24 @@ class Dispatcher:
     def _command(
         self, command: Command, parsed: Parsed, check: RowCheck = lambda rows: None
     ) -> Executed | ExecutedOnCluster:
+        """Execute a command where it belongs: in the session, on the local server, or on several."""
         if is_temporary(command):
             rows = self.session.temporary.execute(command)
             self.session.note_temporary_tables()
             return Executed(command, rows)
         is_implied = self._implies_cluster(parsed)
-        changes_catalog = parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange)
-        if not (changes_catalog or (is_implied and is_for_all_shards(command, self._servers))):
+        if is_implied and (isinstance(command, CatalogChange) or is_for_all_shards(command, self._servers)):
+            command, members = implied_members(command, self._servers)
+        elif parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange):
+            members = [self._servers.local()]  # `chsim sql` lists the servers of its DDL, even if there is one
+        else:
             with self._local() as replica:
-                check(rows := replica.execute(command))
+                rows = replica.execute(command)
+            check(rows)
             return Executed(command, rows)
-        members = self._servers.members() if is_implied else [self._servers.local()]
-        with self._local() as replica:
-            if is_implied and (table := logged_table(command, replica)):
-                members = one_per_log(self._servers, *table)
-                command = replace(command, wait_for_peers=True) if isinstance(command, AlterTable) else command
         if isinstance(command, Definition | CreateReplicatedDatabase) and not command.uuid:
-            command = replace(command, uuid=str(self.new_uuid()))
-        with ExitStack() as stack:
-            clients = {
-                each.name: stack.enter_context(self._servers.connect(each)) for each in members if each.address
-            }
-            outcomes = run_on_each(command, clients, check)
-        errors = [each.error for each in outcomes if each.error is not None]
-        if len(errors) == len(outcomes):
-            raise errors[0]
-        return ExecutedOnCluster(command, outcomes, [each.name for each in members if not each.address])
+            command = replace(command, uuid=str(self.new_uuid()))  # the default ZooKeeper path contains it
+        return run_on_members(command, members, self._servers, check)
 
     def _implies_cluster(self, parsed: Parsed) -> bool:
         return parsed.context.profile.ddl_on_cluster and not self.pinned
@@ -381,16 +354,16 @@ class Dispatcher:
         return SomeServers(self._servers, self._servers.local(), members)
 
 
-def _fill(
-    definition: Definition, servers: Servers, options: InsertOptions, blocks: Mapping[str, list[pa.Table]]
-) -> Iterator[PendingInsert]:
-    """`blocks` has the rows of each shard."""
-    name, options = (definition.database, definition.table), replace(options, async_insert=False)
-    with servers.connect(servers.local()) as replica:
-        members = one_per_log(servers, *name) if is_replicated(replica, *name) else servers.members()
-    for member in filter(lambda each: each.address, members):
-        with servers.connect(member) as replica:
-            yield PendingInsert(replica, *name, options, iter(blocks[member.shard]))
+def _as_query(found: Answer, step: Statement, context: Context) -> QueryResult:
+    """Turn rows that a server has answered into a query, so that the engine writes them in the client's format."""
+    if isinstance(step, DescribeTable | DescribeQuery):
+        if context.is_on("describe_include_subcolumns"):
+            found = with_subcolumns(found)
+        found = with_pretty_types(found, context)
+    if not isinstance(step, ShowTables):  # ClickHouse rewrites only this one to a SELECT, which `limit` can cut
+        context = for_fixed_rows(context)
+    columns = ", ".join(f"{name} {'UInt8' if name in _FLAGS else 'String'}" for name in found.columns)
+    return QueryResult(constant_select(columns, found.rows), context, GivenSource({}))
 
 
 def _require_merge(rows: Sequence[Mapping[str, Any]]) -> None:
@@ -400,4 +373,5 @@ def _require_merge(rows: Sequence[Mapping[str, Any]]) -> None:
 
 
 def is_read_only(parsed: Parsed) -> bool:
+    """Return whether the statement changes nothing but its own session."""
     return all(isinstance(step, Question | ContextChange) for step in parsed.steps)

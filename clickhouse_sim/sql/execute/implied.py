@@ -6,15 +6,17 @@ These are direct requests to the running servers. They do not use the DDL queue.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
-from dataclasses import dataclass
+from contextlib import AbstractContextManager, ExitStack
+from dataclasses import dataclass, replace
 
+from clickhouse_sim.sql.execute.results import ExecutedOnCluster, RowCheck, run_on_each
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from clickhouse_sim.sql.statements.alter.alter import is_logged
 from replica.api.commands import (
     AlterSettings,
     AlterTable,
     AttachPartition,
+    Command,
     CreateDatabase,
     Definition,
     DescribeStorage,
@@ -70,6 +72,30 @@ class SomeServers:
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         return self.servers.connect(member)
+
+
+def implied_members(command: Command, servers: Servers) -> tuple[Command, Sequence[Member]]:
+    """Return the command to send, and the servers that must execute it so that every replica has its effect."""
+    with servers.connect(servers.local()) as replica:
+        table = logged_table(command, replica)
+    if table is None:
+        return command, servers.members()
+    if isinstance(command, AlterTable):  # the next statement may send all replicas DDL that needs the new column
+        command = replace(command, wait_for_peers=True)
+    return command, one_per_log(servers, *table)
+
+
+def run_on_members(
+    command: Command, members: Sequence[Member], servers: Servers, check: RowCheck
+) -> ExecutedOnCluster:
+    """Execute a command on the running members, also after an error. Raises the first error if all have failed."""
+    with ExitStack() as stack:
+        clients = {each.name: stack.enter_context(servers.connect(each)) for each in members if each.address}
+        outcomes = run_on_each(command, clients, check)
+    errors = [each.error for each in outcomes if each.error is not None]
+    if len(errors) == len(outcomes):
+        raise errors[0]
+    return ExecutedOnCluster(command, outcomes, [each.name for each in members if not each.address])
 
 
 def logged_table(command: object, server: Replica) -> tuple[str, str] | None:

@@ -25,7 +25,7 @@ def select_columns(select: str, context: Context, server: Replica) -> list[Colum
 
 def with_pretty_types(description: Answer, context: Context) -> Answer:
     """Apply `print_pretty_type_names` to the result of DESCRIBE: each element of a named tuple gets a line."""
-    if context.profile.is_cli or not context.is_on("print_pretty_type_names", default=True):
+    if context.profile.ddl_on_cluster or not context.is_on("print_pretty_type_names", default=True):
         return description
     return replace(description, rows=tuple((row[0], _pretty(str(row[1])), *row[2:]) for row in description.rows))
 

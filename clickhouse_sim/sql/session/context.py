@@ -22,8 +22,8 @@ class Profile:
 
     `settings` override the defaults of `InsertOptions` and of the engine. With `strict_input`, out-of-range values
     are refused and data is cut into blocks by row count alone. With `ddl_on_cluster`, ON CLUSTER is implied for
-    CREATE, DROP and changes of table settings. `configured` is the user's configuration, and `login` chooses the
-    profile in it. With `is_stored`, the statements describe tables that exist
+    CREATE, DROP and changes of table settings, and results name their servers. `configured` is the user's
+    configuration, and `login` chooses the profile in it. With `is_stored`, the statements describe tables that exist
     already, perhaps created under other settings, so the refusals of new definitions do not apply.
     """
 
@@ -35,10 +35,6 @@ class Profile:
     login: str = DEFAULT_USER
     selected: UserProfile | None = None  # the user's, with the constraints that `SET profile` has added
     is_stored: bool = False
-
-    @property
-    def is_cli(self) -> bool:
-        return self.ddl_on_cluster
 
     @property
     def of_user(self) -> UserProfile:
@@ -103,7 +99,7 @@ class Context:
     query_id: str = ""
     warn: Callable[[str], None] = field(default=lambda message: None, compare=False)
     temporary_tables: frozenset[str] = frozenset()
-    functions: Callable[[], Mapping[str, str]] = field(default=dict, compare=False)  # see ddl/functions.py
+    functions: Callable[[], Mapping[str, str]] = field(default=dict, compare=False)  # see `stored_functions`
     check_select: Callable[[Node], None] = field(default=lambda tree: None, compare=False)  # also those of views
 
     @property

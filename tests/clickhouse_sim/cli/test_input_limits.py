@@ -77,8 +77,6 @@ def test_oversized_input_is_rejected_under_a_memory_cap(tmp_path):
         ([*read, file("key.jsonl", json.dumps({"x" * 100_000: 1}))], "none of the columns"),
         ([*read, deep], too_deep),
         (["dedupe", deep], too_deep),
-        ([*sql, TABLE.format("Array(" * 5000 + "Int8" + ")" * 5000, "a")], too_deep),
-        *(([*sql, f"SELECT {expression(5000)}"], too_deep) for expression in EXPRESSIONS.values()),
     ]
     script = json.dumps([[*read, good], *(arguments for arguments, _ in cases)])
     done = subprocess.run([sys.executable, "-c", CAPPED], input=script, cwd=ROOT, capture_output=True, text=True)
@@ -147,3 +145,13 @@ def test_every_numeric_setting_rejects_non_finite_values(text):
                 # The engine reads the sizes that may have a suffix, and gives them ClickHouse's error.
                 with pytest.raises((BadArguments, CannotParseInputAssertionFailed), match=setting.name):
                     parse({setting.name: text})
+
+
+@pytest.mark.slow
+def test_a_replica_refuses_a_deep_statement_and_keeps_serving(served_cluster):
+    deep_type = TABLE.format("Array(" * 5000 + "Int8" + ")" * 5000, "a")
+    for sql in (deep_type, *(f"SELECT {expression(5000)}" for expression in EXPRESSIONS.values())):
+        refused = served_cluster.chsim("sql", sql)
+        assert refused.exit_code == 1
+        assert "nested too deeply" in refused.stderr
+    assert served_cluster.records("sql", "SELECT 1 AS n") == [{"n": 1}]

@@ -44,6 +44,9 @@ def logging_database(step: Statement, parsed: Parsed, servers: Servers) -> str:
         if isinstance(step, MetadataChange | DerivedCreate):
             return name[0]
         engines = {(row["database"], row["name"]): row["engine"] for row in server.execute(ListTables())}
-        if engines.get(name) == "KeeperMap":
+        if engines.get(name) == "KeeperMap":  # all replicas share its rows, so one must change them
             return ""
-        return name[0] if is_truncate or described[0]["shards"] != 1 or not logged_table(step, server) else ""
+        # With one shard, a replicated table's own log already takes a change of rows to every replica.
+        if not is_truncate and described[0]["shards"] == 1 and logged_table(step, server):
+            return ""
+        return name[0]

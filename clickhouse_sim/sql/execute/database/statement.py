@@ -98,7 +98,7 @@ class LoggedStatement:
     def _accepted(self, command: Command) -> Command:
         if isinstance(command, DetachTable) and self._context.is_on("database_replicated_always_detach_permanently"):
             return replace(command, permanently=True)
-        if isinstance(command, AlterTable) and self._context.profile.is_cli:
+        if isinstance(command, AlterTable) and self._context.profile.ddl_on_cluster:
             return replace(command, wait_for_peers=True)
         return accepted(command, self._context) if isinstance(command, Definition) else command
 
@@ -164,7 +164,7 @@ class LoggedStatement:
             awaited = [name for name in hosts if hosts[name] in running]
         task = awaited_task(self._server, queued, awaited, context, self._cancellation)
         check_timeout(task, context)
-        if context.profile.is_cli:
+        if context.profile.ddl_on_cluster:
             done = sorted({self._servers.local().name, *(hosts[row["host"]] for row in task.in_state("finished"))})
             late = [server for server in hosts.values() if server not in done]
             return ExecutedOnCluster(command, [DdlOutcome(server, None) for server in done], late, is_queued=True)

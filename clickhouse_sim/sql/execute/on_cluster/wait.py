@@ -92,4 +92,4 @@ def check_timeout(task: AwaitedTask, context: Context) -> None:
 
 def skips_stopped(context: Context) -> bool:
     """Unless a setting says otherwise, `chsim sql` does not wait for servers that it knows to be down."""
-    return context.profile.is_cli and not context.settings.keys() & {_MODE, _TIMEOUT}
+    return context.profile.ddl_on_cluster and not context.settings.keys() & {_MODE, _TIMEOUT}
