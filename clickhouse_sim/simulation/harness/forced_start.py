@@ -7,7 +7,13 @@ from contextlib import suppress
 
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from coordinator.api import MultiFailed, Session, Set
-from replica.api.errors import TableIsReadOnly, UnknownTable
+from replica.api.errors import (
+    IncompatibleColumns,
+    MetadataMismatch,
+    TableIsReadOnly,
+    TooManyUnexpectedDataParts,
+    UnknownTable,
+)
 from replica.protocol.part_name import PartName
 from replica.replication.state.replicated import TableState
 
@@ -26,9 +32,9 @@ async def let_start_by_force(session: Session, state: TableState) -> None:
     A replica that ClickHouse would start gets no help, so the run does not converge. One that crashed in the middle
     of an ALTER gets its znodes set back, so that it executes the entry again.
     """
-    if "different from local table structure" in state.readonly_reason:
+    if state.start_error in (IncompatibleColumns, MetadataMismatch):
         await _undo_half_alter(session, state)
-    if "doesn't look like the set of parts" not in state.readonly_reason:
+    if state.start_error is not TooManyUnexpectedDataParts:
         return
     registered = set(await session.children(state.znodes.parts))
     rows = {part.name: part.rows for part in state.store.parts()}

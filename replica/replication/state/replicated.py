@@ -91,6 +91,7 @@ class TableState(StoredTable):
         self._optimizer: Optimizer | None = None
         self._puller: Puller | None = None
         self._readonly_reason = "it is starting"
+        self.start_error: type[Exception] | None = None  # of the startup check that keeps the table read-only
         self.startup_phase: StartupPhase | None = StartupPhase.FIRST_ATTEMPT
         self._uuid_filter = PartFilter()
 
@@ -240,10 +241,14 @@ class TableState(StoredTable):
         self._readonly_reason = "its session was lost"  # shown from that moment, before the table's tasks notice
         self.readonly_since = None
         self.startup_phase = None
+        self.start_error = None
         self.activation_attempted.set()
 
-    def become_readonly(self, reason: str, phase: StartupPhase | None = None) -> None:
+    def become_readonly(
+        self, reason: str, phase: StartupPhase | None = None, *, start_error: type[Exception] | None = None
+    ) -> None:
         self.startup_phase = phase
+        self.start_error = start_error
         if self.readonly_since is None:
             self.readonly_since = self.now()
         self._session = None

@@ -143,7 +143,7 @@ class ReplicatedTable(TableWithParts[TableState]):
             except (ClickHouseError, CoordinationError, OSError) as problem:
                 if str(problem) != state.readonly_reason:
                     log.warning("%s cannot start and stays read-only: %s", state.full_name, problem)
-                state.become_readonly(str(problem))
+                state.become_readonly(str(problem), start_error=type(problem))
                 await asyncio.sleep(_RETRY_SECONDS)
             except Exception as problem:
                 message = f"{state.full_name} cannot start and stays read-only"
