@@ -15,6 +15,7 @@ from aiohttp import HttpVersion11, hdrs, web
 from aiohttp.http_exceptions import BadHttpMessage, InvalidHeader
 from aiohttp.http_parser import HttpRequestParserPy
 
+from clickhouse_sim.access.http_connection import HttpConnection
 from clickhouse_sim.access.http_guard import HttpGuard
 from clickhouse_sim.access.secret import InvalidSecret, exposure_warning
 from clickhouse_sim.ingest.partition_log import wire
@@ -148,36 +149,18 @@ class _Parser(HttpRequestParserPy):
             raise BadHttpMessage("invalid value") from None
 
 
-class _Connection(web.RequestHandler):
+class _Connection(HttpConnection):
     """One connection, kept alive between requests."""
 
     def __init__(self, server: web.Server) -> None:
-        loop = asyncio.get_running_loop()
         super().__init__(
             server,
-            loop=loop,
-            access_log=None,  # type: ignore[arg-type]  # documented, but not annotated
-            keepalive_timeout=IDLE_SECONDS,
-            # Discard a refused body: a client that is still sending would see a reset instead of the response.
-            lingering_time=IDLE_SECONDS,
+            _Parser,
+            keep_alive_seconds=IDLE_SECONDS,
+            discard_seconds=IDLE_SECONDS,
+            max_uri_bytes=_LONGEST_LINE,
+            max_header_bytes=_LONGEST_LINE,
         )
-        self._parser = _Parser(
-            self,
-            loop,
-            max_line_size=_LONGEST_LINE,
-            max_field_size=_LONGEST_LINE,
-            auto_decompress=False,
-            max_msg_queue_size=self._max_msg_queue_size,
-        )
-
-    def eof_received(self) -> bool:  # type: ignore[override]  # as in asyncio, True keeps the connection open
-        """Respond to a complete request even if the client has closed its sending side."""
-        is_idle = not self._messages and self._waiter is not None
-        is_cut_short = self._parser is None or self._parser._payload_parser is not None
-        if is_idle or is_cut_short or not self._request_count:
-            return False
-        self.close()  # after the response
-        return True
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
