@@ -22,7 +22,7 @@ from replica.api import commands
 from replica.api.errors import ClickHouseError
 from replica.protocol.plurals import listed
 
-_QUIET = (Effect.NONE, Effect.JOINS, Effect.UNBLOCKS, Effect.RESUMES, Effect.MERGES)
+_QUIET = (Effect.NONE, Effect.FREES_NAME, Effect.JOINS, Effect.UNBLOCKS, Effect.RESUMES, Effect.MERGES)
 _TYPES: dict[type, Type] = {
     commands.SyncReplica: Type.SYNC_REPLICA,
     commands.RestartReplica: Type.RESTART_REPLICA,

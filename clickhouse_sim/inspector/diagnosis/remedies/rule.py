@@ -67,8 +67,7 @@ class Rule:
         tables: dict[str, _TableReview] = {}
         losses = []
         for step in steps:
-            # Renaming a detached part changes no answer, but it decides what a later restore attaches.
-            if step.effect in (Effect.NONE, Effect.DECIDES) and step.type is not Type.RENAME_DETACHED:
+            if step.effect in (Effect.NONE, Effect.DECIDES):
                 continue
             holdings = self._subjects(step, path)
             if step.effect in _NEEDS_PARTS and not holdings:
@@ -142,8 +141,6 @@ class _TableReview:
     def apply(self, step: Step, holding: Holding) -> None:
         if step.type is Type.KILL_MUTATION:
             self._killed.add(f"mutation {step.name}")
-        if step.type is Type.RENAME_DETACHED:
-            self._freed.add((holding, step.name))
         if step.effect in _RELEASING:
             self._release(step.effect, holding)
         elif step.effect is Effect.DROPS and holding.replica and holding.replica.report:
@@ -154,6 +151,8 @@ class _TableReview:
         elif step.effect in _NEEDS_PARTS and not holding.is_listed:
             self._doubts.append(f"Not all parts on {holding.label} were read")
         match step.effect:
+            case Effect.FREES_NAME:
+                self._freed.add((holding, step.name))
             case Effect.STOPS:
                 self._stopped.add(holding)
             case Effect.RELOADS if holding.is_taken:

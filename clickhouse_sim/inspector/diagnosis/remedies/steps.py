@@ -27,6 +27,7 @@ class Effect(Enum):
     """What a step can do to the answers of queries. rule.py says when each is safe."""
 
     NONE = auto()
+    FREES_NAME = auto()  # it renames the directory `name` in detached/, so a later restore does not attach it
     STOPS = auto()  # the replica stops working
     UNBLOCKS = auto()  # the replica catches up
     JOINS = auto()  # the server gets a new replica, which has none of the stops of the others
@@ -105,7 +106,12 @@ class Type(Enum):
     DROP_PART = Action.SQL, Effect.DECIDES, _ALTER + " DROP PART {name_literal}"
     DROP_DETACHED = Action.SQL, Effect.DECIDES, _ALTER + " DROP DETACHED PART {name_literal}" + _ALLOWED
     REMOVE_PART = Action.REMOVE_PART, Effect.DECIDES, "", "{name}"
-    RENAME_DETACHED = Action.REPAIR, Effect.NONE, _RENAME + " to detached/{text}" + _FOLDER + ".", "detached-prefix"
+    RENAME_DETACHED = (
+        Action.REPAIR,
+        Effect.FREES_NAME,
+        _RENAME + " to detached/{text}" + _FOLDER + ".",
+        "detached-prefix",
+    )
     RETURN_DETACHED = Action.REPAIR, Effect.NONE, _RENAME + " to {text}" + _FOLDER + ".", "detached-prefix"
     COPY_DETACHED = Action.REPAIR, Effect.NONE, _COPY + _FOLDER + ", with mkdir -p and cp -al.", "detached-copy"
 
