@@ -15,6 +15,7 @@ from benchmarks.zookeeper import ZooKeeper, packets_received
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.sql.execute.results import run_on_each
 from replica.api.commands import ColumnDefinition, CreateTable, InsertStatus
+from replica.api.rows import Scan
 
 # Nor are there any in the ClickHouse beside: what is measured is inserts and fetches.
 _NO_MERGES = {"max_bytes_to_merge_at_max_space_in_pool": "1", "max_bytes_to_merge_at_min_space_in_pool": "1"}
@@ -75,7 +76,7 @@ class OurPair:
 
     def rows(self, replica: int) -> int:
         with EndpointClient(self._endpoint(_NAMES[replica])) as client:
-            return len(client.scan("default", "t", []))
+            return len(client.scan(Scan("default", "t", [])))
 
     def query(self, replica: int, sql: str) -> str:
         with contextlib.closing(HttpConnection(self.http_port(replica))) as connection:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import queue
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future, wait
 from contextlib import contextmanager, suppress
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import pyarrow as pa
@@ -26,6 +27,7 @@ from replica.api.errors import (
     TypeMismatch,
     error_from_json,
 )
+from replica.api.rows import Scan
 from replica.dedup.chunk_number import chunk_number
 from replica.storage.transfer.flight_auth import call_options
 from replica.storage.transfer.flight_connection import connect
@@ -106,27 +108,8 @@ class EndpointClient:
             )
         self._is_version_checked = True
 
-    def scan(
-        self,
-        database: str,
-        table: str,
-        columns: list[str] | None = None,
-        paths: Sequence[str] = (),
-        *,
-        sequential_consistency: bool = False,
-        enough_rows: int | None = None,
-    ) -> pa.Table:
-        """Return a snapshot of a table's rows, with the given columns or all.
-
-        Of `system.zookeeper`, it returns the znodes below `paths`. `sequential_consistency` is the setting
-        `select_sequential_consistency`. Rows after the first `enough_rows` may be omitted.
-        """
-        request: dict[str, Any] = {"database": database, "table": table, "columns": columns, "paths": list(paths)}
-        if sequential_consistency:
-            request["settings"] = {"select_sequential_consistency": True}
-        if enough_rows is not None:
-            request["enough_rows"] = enough_rows
-        ticket = _request_bytes(request)
+    def scan(self, request: Scan) -> pa.Table:
+        ticket = _request_bytes(asdict(request))
         self._check_version()
         return self._call(lambda: self._client.do_get(flight.Ticket(ticket), self._bounded()).read_all())
 

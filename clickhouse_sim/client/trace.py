@@ -29,6 +29,7 @@ from replica.api.commands.traces import (
 )
 from replica.api.entry_state import EntryState
 from replica.api.errors import Aborted, ClickHouseError
+from replica.api.rows import Scan
 
 FOLLOW_SECONDS = 5.0
 _RESPONSE_SECONDS = 5.0
@@ -110,7 +111,7 @@ class Tracer:
     def _registered_replicas(self, table_path: str) -> list[str]:
         for client in self._clients.values():
             with suppress(ClickHouseError):
-                znodes = client.scan("system", "zookeeper", ["name"], [f"{table_path}/replicas"])
+                znodes = client.scan(Scan("system", "zookeeper", ["name"], [f"{table_path}/replicas"]))
                 return list(znodes["name"].to_pylist())
         return []
 

@@ -13,8 +13,9 @@ import pyarrow as pa
 
 from clickhouse_sim.client.flight import EndpointClient
 from replica.api.causes import CAUSES, caused_by
-from replica.api.commands import BlockOutcome, Command, InsertOptions
+from replica.api.commands import BlockOutcome, Command
 from replica.api.errors import NetworkError
+from replica.api.rows import InsertBlock, Scan
 from replica.storage.runtime.environment import Peer, Peers
 
 T = TypeVar("T")
@@ -38,19 +39,17 @@ class _Peer:
     async def execute(self, command: Command) -> list[dict[str, Any]]:
         return await self._call(lambda client: client.execute(command))
 
-    async def insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome:
+    async def insert(self, request: InsertBlock) -> BlockOutcome:
         def send(client: EndpointClient) -> BlockOutcome:
-            with client.insert(database, table, block.schema, options, first_block=source_number) as insert:
-                return insert.send(block)
+            with client.insert(*request.name, request.block.schema, request.options, request.source_number) as insert:
+                return insert.send(request.block)
 
         return await self._call(send)
 
-    async def scan(self, database: str, table: str, columns: list[str] | None = None) -> pa.Table:
-        return await self._call(lambda client: client.scan(database, table, columns))
+    async def scan(self, request: Scan) -> pa.Table:
+        return await self._call(lambda client: client.scan(request))
 
-    async def _call(self, request: Callable[[EndpointClient], T]) -> T:
+    async def _call(self, use: Callable[[EndpointClient], T]) -> T:
         """A thread of its own, since a stalled server must block neither a pool nor the exit of this process."""
         result: Future[T] = Future()
         causes = CAUSES.get()
@@ -62,7 +61,7 @@ class _Peer:
                 if not (address := self.addresses().get(self.name)):
                     raise NetworkError(f"Cannot connect to {self.name}: see `chsim status`")
                 with caused_by(causes), EndpointClient(address) as client:
-                    result.set_result(request(client))
+                    result.set_result(use(client))
             except Exception as problem:
                 result.set_exception(problem)
 

@@ -15,6 +15,7 @@ from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.sql.servers import BlockSink, Member, Replica
 from replica.api.commands import BlockOutcome, Command, InsertOptions
 from replica.api.errors import NetworkError
+from replica.api.rows import InsertBlock, Scan
 from replica.protocol.topology import Topology
 from replica.server.service.flight_endpoint import Server
 
@@ -39,20 +40,8 @@ class LocalReplica:
     def execute(self, command: Command) -> list[dict[str, Any]]:
         return self.on_loop(self.server.execute(command), _CALL_SECONDS)
 
-    def scan(
-        self,
-        database: str,
-        table: str,
-        columns: list[str] | None = None,
-        paths: Sequence[str] = (),
-        *,
-        sequential_consistency: bool = False,
-        enough_rows: int | None = None,
-    ) -> pa.Table:
-        scanning = self.server.scan(
-            database, table, columns, paths, sequential_consistency=sequential_consistency, enough_rows=enough_rows
-        )
-        return self.on_loop(scanning, _CALL_SECONDS)
+    def scan(self, request: Scan) -> pa.Table:
+        return self.on_loop(self.server.scan(request), _CALL_SECONDS)
 
     def insert(
         self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None
@@ -69,7 +58,9 @@ class _LocalSink:
     numbers: Iterator[int] = field(default_factory=itertools.count)
 
     def send(self, block: pa.Table) -> BlockOutcome:
-        inserting = self.replica.server.insert(self.database, self.table, self.options, next(self.numbers), block)
+        inserting = self.replica.server.insert(
+            InsertBlock(self.database, self.table, self.options, next(self.numbers), block)
+        )
         return self.replica.on_loop(inserting, _CALL_SECONDS)
 
 

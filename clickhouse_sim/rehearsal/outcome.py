@@ -14,6 +14,7 @@ from clickhouse_sim.rehearsal.stage import Stage
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import Session
+from replica.api.rows import Scan
 from replica.protocol.plurals import listed
 from replica.storage.parts.file_names import DETACHED
 
@@ -62,7 +63,7 @@ async def diagnose_cluster(stage: SimulatedCluster, session: Session, scope: str
     for name in stage.world.running:
         server = stage.server(name)
         await server.started.wait()
-        rows = {table: (await server.scan("system", table)).to_pylist() for table in COLUMNS}
+        rows = {table: (await server.scan(Scan("system", table))).to_pylist() for table in COLUMNS}
         snapshot.servers.append(server_report(name, rows))
     snapshot.time = EPOCH + stage.world.now()
     return Diagnosis(snapshot, 0)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from itertools import count
 from typing import Any
@@ -21,6 +21,7 @@ from clickhouse_sim.sql.statements.show.show import Question
 from replica.api import commands
 from replica.api.commands import BlockOutcome, Command
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from replica.definition.metadata.partition import PartitionKey
 from replica.schema import TableSchema
 
@@ -100,13 +101,11 @@ class PlaceholderLink(Link):
             self.before(self.replica, command)
         return Link.execute(self, command)
 
-    def scan(
-        self, database: str, table: str, columns: list[str] | None = None, paths: Sequence[str] = (), **options: Any
-    ) -> pa.Table:
+    def scan(self, request: Scan) -> pa.Table:
         """KILL MUTATION may select by the real command or failure."""
-        if (database, table) != ("system", "mutations"):
-            return Link.scan(self, database, table, columns, paths, **options)
-        found = Link.scan(self, database, table)
+        if request.name != ("system", "mutations"):
+            return Link.scan(self, request)
+        found = Link.scan(self, Scan(*request.name))
         texts = {each.id: each.entry.commands for each in self.incident.table.mutations}
         server = next((each.server for each in self.incident.table.replicas if each.name == self.replica), None)
         rows = found.to_pylist()
@@ -115,7 +114,7 @@ class PlaceholderLink(Link):
             name = name.decode() if isinstance(name, bytes) else name
             reported = server.mutations.get(name, {}) if server else {}
             row |= {"command": texts.get(name, ""), "latest_fail_reason": reported.get("latest_fail_reason", "")}
-        return pa.Table.from_pylist(rows, found.schema).select(columns or found.column_names)
+        return pa.Table.from_pylist(rows, found.schema).select(request.columns or found.column_names)
 
     def _translated(self, command: Command) -> Command:
         incident = self.incident

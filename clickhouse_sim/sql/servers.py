@@ -16,6 +16,7 @@ from replica.api.commands import (
     InsertOptions,
     ListTables,
 )
+from replica.api.rows import Scan
 
 
 class BlockSink(Protocol):
@@ -29,16 +30,7 @@ class Replica(Protocol):
 
     def execute(self, command: Command) -> list[dict[str, Any]]: ...
 
-    def scan(
-        self,
-        database: str,
-        table: str,
-        columns: list[str] | None = None,
-        paths: Sequence[str] = (),
-        *,
-        sequential_consistency: bool = False,
-        enough_rows: int | None = None,
-    ) -> pa.Table: ...
+    def scan(self, request: Scan) -> pa.Table: ...
 
     def insert(
         self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None

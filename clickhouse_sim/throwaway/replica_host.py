@@ -27,9 +27,10 @@ from coordinator.api import Coordinator
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import LocalService
-from replica.api.commands import BlockOutcome, Command, InsertOptions, ListFaults
+from replica.api.commands import BlockOutcome, Command, ListFaults
 from replica.api.errors import NetworkError
 from replica.api.fault_points import ConnectionDropped, Point
+from replica.api.rows import InsertBlock, Scan
 from replica.protocol.log_entry import LogEntry
 from replica.server.service.server import Server, ServerConfig
 from replica.storage.parts.part_codec import ArrowCodec
@@ -244,12 +245,10 @@ class _Peer:
         self.gate.check()
         return await self.host.call(self.host.server.execute(command))
 
-    async def insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome:
+    async def insert(self, request: InsertBlock) -> BlockOutcome:
         self.gate.check()
-        return await self.host.call(self.host.server.insert(database, table, options, source_number, block))
+        return await self.host.call(self.host.server.insert(request))
 
-    async def scan(self, database: str, table: str, columns: list[str] | None = None) -> pa.Table:
+    async def scan(self, request: Scan) -> pa.Table:
         self.gate.check()
-        return await self.host.call(self.host.server.scan(database, table, columns))
+        return await self.host.call(self.host.server.scan(request))

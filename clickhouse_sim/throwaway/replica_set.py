@@ -35,6 +35,7 @@ from replica.api.errors import (
     Unfinished,
 )
 from replica.api.fault_points import ConnectionDropped
+from replica.api.rows import Scan
 from replica.cluster.distributed.table import DistributedTable
 from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.log_entry import MERGE_TYPES
@@ -188,7 +189,9 @@ class ReplicaSet:
         await self.drain()
         hosts = list(self.running.values())
         tables = {each.state.znodes.table.root for host in hosts for each in host.server.started_replicas()}
-        dictionaries = [await host.call(host.server.scan("system", "dictionaries", ["status"])) for host in hosts]
+        dictionaries = [
+            await host.call(host.server.scan(Scan("system", "dictionaries", ["status"]))) for host in hosts
+        ]
         await self.close()
         if any(status != "NOT_LOADED" for each in dictionaries for status in each["status"].to_pylist()):
             return None

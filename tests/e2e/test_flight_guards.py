@@ -11,6 +11,7 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from replica.api.commands import InsertStatus, ListTables, SyncReplica
 from replica.api.errors import AuthenticationFailed, LimitExceeded
+from replica.api.rows import Scan
 from replica.storage.runtime.environment import PartRequest
 from replica.storage.transfer.flight_client import PartClients
 from tests.support.cluster import ROOT, definition, rows
@@ -40,7 +41,7 @@ def test_clients_and_replicas_with_the_secret_are_served(secured):
     with EndpointClient(secured.member("r1").endpoint) as r1, EndpointClient(secured.member("r2").endpoint) as r2:
         assert insert(r1, rows(1)).status is InsertStatus.STORED
         r2.execute(SyncReplica("default", "t"))
-        assert r2.scan("default", "t").num_rows == 1
+        assert r2.scan(Scan("default", "t")).num_rows == 1
 
 
 @pytest.mark.parametrize("secret", ["", "wrong"])
@@ -52,7 +53,7 @@ def test_every_call_without_the_secret_is_refused(secured, monkeypatch, secret):
         for call in (
             lambda: client.execute(ListTables()),
             lambda: status_listing(secured.folder.root),
-            lambda: client.scan("default", "t"),
+            lambda: client.scan(Scan("default", "t")),
             lambda: insert(client, rows(2)),
             lambda: PartClients("", secret or None).fetch(r1.interserver, part, 60, Event()),
         ):

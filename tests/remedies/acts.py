@@ -7,6 +7,7 @@ import re
 from contextlib import suppress
 
 from clickhouse_sim.simulation.world.tape import Tape
+from replica.api.rows import Scan
 from replica.replication.background.attach import FORCE_FILE
 from replica.storage.parts.file_names import DETACHED, table_folder
 from tests.remedies.deployment import Deployment
@@ -18,7 +19,7 @@ _PART_NAME = re.compile(r"\d+_\d+_\d+_\d+(_\d+)?")
 
 async def _restore(cluster: Deployment, server: str) -> None:
     await cluster.server(server).started.wait()
-    for row in (await cluster.server(server).scan("system", "replicas")).to_pylist():
+    for row in (await cluster.server(server).scan(Scan("system", "replicas"))).to_pylist():
         if row["is_readonly"]:
             await cluster.succeeds(server, f"SYSTEM RESTORE REPLICA `{row['database']}`.`{row['table']}`")
 

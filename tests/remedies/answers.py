@@ -15,6 +15,7 @@ import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from replica.api.rows import Scan
 from replica.storage.parts.file_names import DETACHED, table_folder
 from tests.remedies.deployment import Deployment, TableName
 from tests.remedies.finals import Answer, Row, final, receipts
@@ -167,7 +168,7 @@ class AnswerJudge:
         """Whether the replica is writable, and has executed the whole log."""
         if server not in self._cluster.world.running:
             return False
-        for row in (await self._cluster.server(server).scan("system", "replicas")).to_pylist():
+        for row in (await self._cluster.server(server).scan(Scan("system", "replicas"))).to_pylist():
             if (row["database"], row["table"]) == table:
                 has_copied_log = row["log_max_index"] < max(row["log_pointer"], 1)
                 return has_copied_log and not row["is_readonly"] and not row["queue_size"]

@@ -21,6 +21,7 @@ from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from replica.storage.parts.file_names import DETACHED, table_folder
 from tests.remedies.deployment import Deployment, server_of
 from tests.remedies.shortcuts import QuickRoutes
@@ -96,7 +97,7 @@ class Console:
             )
         server = cluster.server(name)
         wait(server.started.wait())
-        rows = {table: wait(server.scan("system", table)).to_pylist() for table in COLUMNS}
+        rows = {table: wait(server.scan(Scan("system", table))).to_pylist() for table in COLUMNS}
         if self._source == "like ClickHouse 23":
             del rows["detached_tables"]
         return server_report(label, rows)

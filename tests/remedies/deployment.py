@@ -24,6 +24,7 @@ from clickhouse_sim.sql.session.session import Session
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import DeduplicateInsert, InsertOptions
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from replica.protocol.topology import Topology
 from replica.server.service.server import ServerConfig
 from replica.storage.parts.file_names import FETCH_PREFIX
@@ -222,7 +223,7 @@ class Deployment(ShardedCluster):
         if self.lacking_view:
             server, view = self.lacking_view
             if server in self.world.running:
-                rows = (await self.server(server).scan("system", "tables")).to_pylist()
+                rows = (await self.server(server).scan(Scan("system", "tables"))).to_pylist()
                 if view in {(row["database"], row["name"]) for row in rows}:
                     self.lacking_view = None
         return self.lacking_view is not None

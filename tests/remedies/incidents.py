@@ -9,6 +9,7 @@ from clickhouse_sim.rehearsal.operations import set_znode
 from clickhouse_sim.simulation.world.clock import SimulatedClock
 from coordinator.clients.local_service import LocalService
 from coordinator.core.tree import Tree
+from replica.api.rows import Scan
 from tests.remedies.deployment import COLUMNS, IN_DATABASE, KEYS, TABLE, Deployment, replicated
 from tests.remedies.faults import lose_keeper, lost_volume, with_equal_events
 
@@ -133,7 +134,7 @@ async def split_keeper(cluster: Deployment, server: str) -> None:
     cluster.other_keepers[server] = LocalService(SimulatedClock(asyncio.get_running_loop().time).now)
     await cluster.restart(server)
     await asyncio.sleep(20)
-    for row in (await cluster.server(server).scan("system", "replicas")).to_pylist():
+    for row in (await cluster.server(server).scan(Scan("system", "replicas"))).to_pylist():
         await cluster.sql(server, f"SYSTEM RESTORE REPLICA `{row['database']}`.`{row['table']}`")
     cluster.unshared.add(TABLE)
     await cluster.insert_everywhere()

@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from tests.remedies.answers import answer, only_detached
 from tests.remedies.deployment import IN_DATABASE, Deployment, TableName
 from tests.remedies.orders import MISTAKE
@@ -33,12 +34,12 @@ async def defects(cluster: Deployment, *, probes: bool = True) -> list[Defect]:
         found += [defect async for defect in _ddl_defects(cluster)]
         await asyncio.sleep(_REPLICATION_SECONDS)
     for server in cluster.world.running:
-        tables = (await cluster.server(server).scan("system", "tables")).to_pylist()
+        tables = (await cluster.server(server).scan(Scan("system", "tables"))).to_pylist()
         present = {(row["database"], row["name"]) for row in tables}
         found += (Defect("no-table", server, table) for table in {*cluster.judged, *cluster.others} - present)
         for table in sorted(present.intersection(cluster.judged)):
             found += await _row_defects(cluster, server, table)
-        mutations = (await cluster.server(server).scan("system", "mutations")).to_pylist()
+        mutations = (await cluster.server(server).scan(Scan("system", "mutations"))).to_pylist()
         unfinished = (row for row in mutations if not row["is_done"])
         found += (Defect("mutation", server, (row["database"], row["table"]), row["command"]) for row in unfinished)
     for view in sorted(cluster.targets):
@@ -51,7 +52,7 @@ async def defects(cluster: Deployment, *, probes: bool = True) -> list[Defect]:
 async def is_settled(cluster: Deployment, table: TableName, servers: Iterable[str]) -> bool:
     """Whether the writable replicas among these have copied the log and executed their queues."""
     for server in sorted(set(servers).intersection(cluster.world.running)):
-        for row in (await cluster.server(server).scan("system", "replicas")).to_pylist():
+        for row in (await cluster.server(server).scan(Scan("system", "replicas"))).to_pylist():
             if (row["database"], row["table"]) != table or row["is_readonly"]:
                 continue
             if row["queue_size"] or row["log_max_index"] >= max(row["log_pointer"], 1):
@@ -78,7 +79,7 @@ async def _answer_defects(cluster: Deployment, table: TableName) -> AsyncIterato
     for server, found in answers.items():
         if any(answers.get(peer, found) != found for peer in cluster.shard(server)):
             yield Defect("differs", server, table, str(found))
-        for row in (await cluster.server(server).scan("system", "replicas")).to_pylist():
+        for row in (await cluster.server(server).scan(Scan("system", "replicas"))).to_pylist():
             if (row["database"], row["table"]) == table and row["is_readonly"]:
                 yield Defect("refused", server, table, "read-only")
 
@@ -110,7 +111,7 @@ async def _ddl_defects(cluster: Deployment) -> AsyncIterator[Defect]:
 
 async def _row_defects(cluster: Deployment, server: str, table: TableName) -> list[Defect]:
     try:
-        stored = Counter((await cluster.server(server).scan(*table))["k"].to_pylist())
+        stored = Counter((await cluster.server(server).scan(Scan(*table)))["k"].to_pylist())
     except ClickHouseError as error:
         return [Defect("unreadable", server, table, str(error))]
     rows = cluster.rows_of(table, server)

@@ -18,6 +18,7 @@ from clickhouse_sim.inspector.diagnosis.findings import Finding
 from clickhouse_sim.inspector.diagnosis.remedies.steps import Effect, Step, Type
 from clickhouse_sim.simulation.model.client_history import keys_of
 from replica.api.commands import InsertOptions
+from replica.api.rows import Scan
 from tests.remedies.deployment import DISTRIBUTED, TABLE, Deployment, TableName, server_of
 from tests.remedies.inventory import Harm, Inventory, keys_in_target
 from tests.remedies.judge import is_settled
@@ -117,7 +118,7 @@ class Writer:
         cluster = self._cluster
         if len(cluster.world.running) < len(cluster.replicas):
             return True
-        queues = [await cluster.server(name).scan("system", "distribution_queue") for name in cluster.replicas]
+        queues = [await cluster.server(name).scan(Scan("system", "distribution_queue")) for name in cluster.replicas]
         return any(row["data_files"] for queue in queues for row in queue.to_pylist())
 
     def _not_in_views(self, written: dict[Shard, set[int]], *, with_detached: bool) -> Iterator[Harm]:

@@ -10,6 +10,7 @@ import pyarrow as pa
 import pytest
 
 from replica.api.commands import InsertOptions
+from replica.api.rows import InsertBlock
 from tests.support.cluster import Cluster
 from tests.support.paths import ROOT
 
@@ -32,7 +33,7 @@ async def create(cluster: Cluster, name: str, engine: str, parts: int) -> None:
     await cluster.sql(f"CREATE TABLE {name} (k UInt64) ENGINE = {engine}")
     for key in range(parts):
         await cluster.server("r1").insert(
-            "default", name, InsertOptions(), 0, pa.table({"k": pa.array([key], "uint64")})
+            InsertBlock("default", name, InsertOptions(), 0, pa.table({"k": pa.array([key], "uint64")}))
         )
     await cluster.settled()
 

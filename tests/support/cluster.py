@@ -42,6 +42,7 @@ from replica.api.commands import (
     SwitchAction,
 )
 from replica.api.errors import ClickHouseError, TableIsReadOnly
+from replica.api.rows import InsertBlock, Scan
 from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.topology import Topology
 from replica.protocol.znodes import sequence_number
@@ -88,10 +89,10 @@ class Replica:
 
     async def insert(self, table: pa.Table | None = None, **options: Any) -> BlockOutcome:
         block = table if table is not None else rows(1)
-        return await self.server.insert("default", "t", InsertOptions(**options), 0, block)
+        return await self.server.insert(InsertBlock("default", "t", InsertOptions(**options), 0, block))
 
     async def count(self) -> int:
-        return (await self.server.scan("default", "t")).num_rows
+        return (await self.server.scan(Scan("default", "t"))).num_rows
 
     async def active_parts(self) -> list[str]:
         return [str(part.name) for part in self.table().state.store.active_parts()]
@@ -251,7 +252,7 @@ class Cluster:
             await eventually(all_settled, seconds)
         except AssertionError as problem:
             for name in names or self.replicas:
-                queue = await self.server(name).scan("system", "replication_queue")
+                queue = await self.server(name).scan(Scan("system", "replication_queue"))
                 shown = queue.select(["table", "type", "new_part_name", "postpone_reason", "last_exception"])
                 problem.add_note(f"Queue of {name}: {shown.to_pylist()}")
             raise
@@ -272,11 +273,11 @@ class Cluster:
 
     async def row(self, name: str) -> dict[str, Any]:
         """Return the replica's row of system.replicas."""
-        (row,) = (await self.server(name).scan("system", "replicas")).to_pylist()
+        (row,) = (await self.server(name).scan(Scan("system", "replicas"))).to_pylist()
         return dict(row)
 
     async def keys(self, name: str) -> list[int]:
-        return sorted((await self.server(name).scan("default", "t")).column("k").to_pylist())
+        return sorted((await self.server(name).scan(Scan("default", "t"))).column("k").to_pylist())
 
     def parts(self, name: str) -> list[str]:
         return [str(part.name) for part in self.state(name).store.active_parts()]

@@ -12,6 +12,7 @@ import pyarrow as pa
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.dedup.tokens import SourceToken
 from replica.replication.insert.sink import insert_block, insert_tokens
+from replica.replication.state.scan import scan_parts
 from replica.storage.telemetry.profile_events import ProfileEvent
 from tests.support.cluster import ROOT, Cluster, rows
 from tests.support.idle import IdleReplica, activate, idle_replica
@@ -38,7 +39,7 @@ class IdleTable:
         return await insert_tokens(self.replica.state, InsertOptions(), tokens, block, is_async=True)
 
     async def keys(self) -> list[int]:
-        return sorted((await self.replica.table.scan(["k"])).column("k").to_pylist())
+        return sorted((await scan_parts(self.replica.table.state, ["k"])).column("k").to_pylist())
 
     async def ids(self) -> list[str]:
         return await self.replica.session.children(IDS)

@@ -17,6 +17,7 @@ from clickhouse_sim.sql.session.session import Session
 from clickhouse_sim.sql.statements.parse import parse_script
 from replica.api.commands import ListClusters
 from replica.api.errors import ClickHouseError, NetworkError
+from replica.api.rows import Scan
 from replica.protocol.quoting import unescape
 from replica.server.system_tables import SYSTEM_TABLES
 
@@ -115,7 +116,7 @@ def _cluster_state(servers):
 
 def _scan(servers, member, table, columns, paths=()):
     with servers.connect(member) as replica:
-        return replica.scan("system", table, columns, paths).to_pylist()
+        return replica.scan(Scan("system", table, columns, paths)).to_pylist()
 
 
 def one_url_source(entry: Callable[[], Servers], *, is_quick: bool = True) -> SqlSource:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from replica.api.commands import KillPartMove, MovePartToShard
+from replica.api.rows import Scan
 from replica.protocol.znodes import TableZnodes
 from tests.support.cluster import Cluster, eventually, rows
 
@@ -30,7 +31,7 @@ async def two_shards(cluster: Cluster, **settings: str) -> None:
 
 
 async def last_move(cluster: Cluster, replica: str = "r1") -> dict[str, Any]:
-    return (await cluster.server(replica).scan("system", "part_moves_between_shards")).to_pylist()[-1]
+    return (await cluster.server(replica).scan(Scan("system", "part_moves_between_shards"))).to_pylist()[-1]
 
 
 async def reaches(cluster: Cluster, state: str, replica: str = "r1", tries: int = 0) -> dict[str, Any]:

@@ -21,6 +21,7 @@ from clickhouse_sim.cluster.settings import Backend
 from clickhouse_sim.inspector.sources.flight_server import system_rows
 from replica.api.commands import InsertStatus
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from tests.support.chsim import Chsim
 
 REPLICAS = ("r1", "r2", "r3")
@@ -54,7 +55,7 @@ class RealCluster:
     def keys(self, replica: str) -> list[int]:
         _, address = self.cluster.chosen_replica(replica)
         with EndpointClient(address, 10) as client:
-            return sorted(client.scan("default", "t", ["k"])["k"].to_pylist())
+            return sorted(client.scan(Scan("default", "t", ["k"]))["k"].to_pylist())
 
     def parts(self, replica: str) -> list[str]:
         _, address = self.cluster.chosen_replica(replica)

@@ -137,9 +137,9 @@ class ServedCluster:
         """Await `stub(block number)` before the replica inserts a block. It may raise or wait."""
         insert = self.servers[name].insert
 
-        async def stubbed(database: str, table: str, options: Any, source_number: int, block: Any) -> Any:
-            await stub(source_number)
-            return await insert(database, table, options, source_number, block)
+        async def stubbed(request: Any) -> Any:
+            await stub(request.source_number)
+            return await insert(request)
 
         self.servers[name].insert = stubbed
 

@@ -12,6 +12,7 @@ from clickhouse_sim.sql.execute.request import Request, run_request
 from clickhouse_sim.sql.servers import OneServer
 from clickhouse_sim.sql.session.session import Session
 from replica.api.commands import from_json, to_json
+from replica.api.rows import InsertBlock
 
 
 class SqlSession:
@@ -29,13 +30,13 @@ class SqlSession:
     def execute(self, command):
         return wait(self._server.execute(from_json(to_json(command))))
 
-    def scan(self, *arguments, **options):
-        return wait(self._server.scan(*arguments, **options))
+    def scan(self, request):
+        return wait(self._server.scan(request))
 
     def insert(self, database, table, schema, options):
         numbers = count()
 
         def send(block):
-            return wait(self._server.insert(database, table, options, next(numbers), block))
+            return wait(self._server.insert(InsertBlock(database, table, options, next(numbers), block)))
 
         return nullcontext(SimpleNamespace(send=send))

@@ -25,6 +25,7 @@ from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.sql.servers import Member, Servers
 from replica.api.errors import AccessDenied, ClickHouseError, as_clickhouse_error, error_class
 from replica.api.fault_points import ConnectionDropped, ProxyError
+from replica.api.rows import Scan
 from replica.protocol.configured import DEFAULT_USER
 from replica.protocol.quoting import backquote_if_needed
 
@@ -205,5 +206,5 @@ def replicas_status(servers: Servers) -> tuple[bool, str]:
 
 def _tables(servers: Servers, member: Member) -> list[dict[str, Any]]:
     with servers.connect(member) as replica:
-        rows = replica.scan("system", "replicas", _COLUMNS).to_pylist()
+        rows = replica.scan(Scan("system", "replicas", _COLUMNS)).to_pylist()
     return [{n: v.decode(errors="replace") if isinstance(v, bytes) else v for n, v in row.items()} for row in rows]

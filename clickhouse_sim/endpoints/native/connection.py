@@ -22,6 +22,7 @@ from clickhouse_sim.sql.text.references import TableName
 from replica.api.commands import DescribeTable
 from replica.api.errors import ClickHouseError, LimitExceeded, NotImplementedInModel, UnknownDatabase, UnknownTable
 from replica.api.fault_points import ConnectionDropped
+from replica.api.rows import Scan
 
 _HELLO_BYTES = 2**16
 _HELLO_SECONDS = 30.0
@@ -123,7 +124,7 @@ def _status_response(replica: Replica, names: Sequence[TableName], database: str
 
     A missing table is left out, and `database` applies to a name without one. ClickHouse: TablesStatus.cpp.
     """
-    rows = replica.scan("system", "replicas", _COLUMNS).to_pylist()
+    rows = replica.scan(Scan("system", "replicas", _COLUMNS)).to_pylist()
     replicated = {TableName(row["database"], row["table"]): row for row in rows}
     entries = []
     for name in names:

@@ -10,6 +10,7 @@ import pyarrow as pa
 
 from clickhouse_sim.client.flight import EndpointClient
 from replica.api.errors import NetworkError
+from replica.api.rows import Scan
 
 PATIENCE_SECONDS = 30.0
 _SECONDS_PER_TABLE = 0.05  # a row of system.replicas takes five requests to the coordinator
@@ -40,7 +41,7 @@ def system_tables(
         for table in tables:
             deadline = time.monotonic() + seconds
             try:
-                rows[table] = _rows(client.scan("system", table))
+                rows[table] = _rows(client.scan(Scan("system", table)))
             except NetworkError:
                 if time.monotonic() < deadline - _SECONDS_PER_TABLE:  # gRPC has its own clock
                     raise
@@ -53,7 +54,7 @@ def system_tables(
 def local_system_tables(address: str, tables: Iterable[str], name: str) -> dict[str, list[dict[str, Any]]]:
     """Read several system tables over one connection. They must not need the coordinator. Raises NetworkError."""
     with EndpointClient(address, PATIENCE_SECONDS, name=name) as client:
-        return {table: _rows(client.scan("system", table)) for table in tables}
+        return {table: _rows(client.scan(Scan("system", table))) for table in tables}
 
 
 def _rows(block: pa.Table) -> list[dict[str, Any]]:

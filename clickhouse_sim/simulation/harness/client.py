@@ -17,6 +17,7 @@ from clickhouse_sim.simulation.world.network import Answer, Network
 from clickhouse_sim.simulation.world.peers import table_from_bytes, table_to_bytes
 from replica.api.commands import BlockOutcome, Command, InsertOptions, InsertStatus, from_json, to_json
 from replica.api.errors import BadArguments, ClickHouseError, NetworkError
+from replica.api.rows import InsertBlock, Scan
 from replica.dedup.tokens import SourceToken
 from replica.server.service.server import DEFAULT_DATABASE, Server
 from replica.storage.runtime.environment import Chance
@@ -51,7 +52,7 @@ def answer_with(server: Server, answered: Answered = lambda options, outcome: No
                 number = record["source_number"]
                 assert isinstance(options, InsertOptions)
                 outcome = await server.insert(
-                    record["database"], record["table"], options, number, table_from_bytes(payload)
+                    InsertBlock(record["database"], record["table"], options, number, table_from_bytes(payload))
                 )
                 answered(options, outcome)
                 return to_json(outcome).encode()
@@ -63,7 +64,7 @@ def answer_with(server: Server, answered: Answered = lambda options, outcome: No
                 answered(InsertOptions(async_insert=True), outcome)  # it is a batch of asynchronous inserts
                 return to_json(outcome).encode()
             case "select":
-                rows = await server.scan(DEFAULT_DATABASE, record["table"], ["k"], sequential_consistency=True)
+                rows = await server.scan(Scan(DEFAULT_DATABASE, record["table"], ["k"], sequential_consistency=True))
                 return table_to_bytes(rows)
             case unknown:
                 raise BadArguments(f"a simulated server is not asked to {unknown}")

@@ -24,6 +24,7 @@ from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import Observer, TransactionObserver
 from replica.api.commands import CreateTable
 from replica.api.errors import ChecksumDoesntMatch, CorruptedData
+from replica.api.rows import Scan
 from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.znodes import TableZnodes, sequence_number
 from replica.replication.scheduling.queue import QueuedEntry
@@ -188,7 +189,7 @@ class SimulatedCluster:
         """Make later waits cover the replicated tables that all running replicas have."""
         found = []
         for name in self.world.running:
-            rows = (await self.server(name).scan("system", "tables")).to_pylist()
+            rows = (await self.server(name).scan(Scan("system", "tables"))).to_pylist()
             found.append({(row["database"], row["name"]) for row in rows if row["engine"].startswith("Replicated")})
         if found:
             server = self.server(self.world.running[0])
@@ -227,7 +228,7 @@ class SimulatedCluster:
         """Return what one replica of a table still has to do, if anything."""
         if name not in self.world.running:
             return "is down"
-        rows = (await self.server(name).scan("system", "replicas")).to_pylist()
+        rows = (await self.server(name).scan(Scan("system", "replicas"))).to_pylist()
         state = next((row for row in rows if (row["database"], row["table"]) == table_name), None)
         if state is None:
             return f"has no table {table_name[1]}"

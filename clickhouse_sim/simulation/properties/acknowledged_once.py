@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence, Set
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory
 from clickhouse_sim.simulation.properties.block_ids import BlockIds, Id, most_copies
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
+from replica.api.rows import Scan
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
 NAME = INVARIANTS.add("acknowledged blocks are stored exactly once")
@@ -31,7 +32,7 @@ async def check_every_acknowledged_block_once(
     are.
     """
     missing = 0
-    copies = Counter((await server.scan(DEFAULT_DATABASE, "t")).column("k").to_pylist())
+    copies = Counter((await server.scan(Scan(DEFAULT_DATABASE, "t"))).column("k").to_pylist())
     for keys, times in most_copies(blocks, forgotten).items():
         found = [copies.pop(key, 0) for key in keys]
         number = keys[0] // ROWS_PER_BLOCK

@@ -10,6 +10,7 @@ from clickhouse_sim.simulation.properties.block_ids import BlockIds, Id, most_co
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger, Replay
+from replica.api.rows import Scan
 from replica.protocol.part_name import PartName
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
@@ -54,7 +55,7 @@ def _check_ids(ledger: DeduplicationLedger, replay: Replay, unfinished: Set[str]
 
 async def _check_rows(name: str, server: Server, replay: Replay) -> None:
     """The replica shows exactly the rows that the log leaves."""
-    shown = Counter((await server.scan(DEFAULT_DATABASE, "t")).column("k").to_pylist())
+    shown = Counter((await server.scan(Scan(DEFAULT_DATABASE, "t"))).column("k").to_pylist())
     if shown != replay.rows():
         less, more = sorted((replay.rows() - shown).items()), sorted((shown - replay.rows()).items())
         raise PropertyBroken(

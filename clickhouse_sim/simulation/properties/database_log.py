@@ -16,6 +16,7 @@ from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run
 from coordinator.core.processor import Transaction
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.api.commands import AlterTable, Command, CreateView, Definition, DropPartition, DropTable
+from replica.api.rows import Scan
 from replica.cluster.database.metadata import digest_of, is_replicated, query_of_metadata
 from replica.cluster.database.znodes import DatabaseZnodes
 from replica.cluster.ddl_queue.entry import DdlEntry
@@ -249,7 +250,7 @@ class DatabaseLog:
     async def _check_rows(self, name: str) -> None:
         server, keys = self.cluster.server(name), set()
         for table in server.stored_tables():
-            rows = await server.scan(table.database, table.name, ["k"])
+            rows = await server.scan(Scan(table.database, table.name, ["k"]))
             keys.update(rows.column("k").to_pylist())
             self.seen[SET_ASIDE] += table.database != DATABASE and len(rows) > 0
         for key, row in self.rows.items():

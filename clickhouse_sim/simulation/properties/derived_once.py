@@ -12,6 +12,7 @@ from collections import Counter
 from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.harness.views import ViewShape
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
+from replica.api.rows import Scan
 from replica.server.service.server import DEFAULT_DATABASE, Server
 
 NAME = INVARIANTS.add("view output is stored exactly once")
@@ -24,7 +25,7 @@ async def check_derived_once(name: str, server: Server, shape: ViewShape, seen: 
     The windows of the targets must hold all that was tried. The rows are recomputed from the blocks' numbers.
     """
     for target in shape.targets:
-        rows = (await server.scan(DEFAULT_DATABASE, target)).select(["k", "v", "n"]).to_pylist()
+        rows = (await server.scan(Scan(DEFAULT_DATABASE, target))).select(["k", "v", "n"]).to_pylist()
         found = Counter((row["k"], row["v"].decode(), row["n"]) for row in rows)
         way = shape.way_to(target)
         if missing := shape.rows(target, seen.at_least(f"{DEFAULT_DATABASE}.{target}", way)) - found:

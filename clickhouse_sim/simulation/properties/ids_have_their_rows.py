@@ -7,6 +7,7 @@ from collections.abc import Sequence, Set
 from clickhouse_sim.simulation.properties.block_ids import BlockIds
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.api import Session
+from replica.api.rows import Scan
 from replica.dedup.hashes import HashKind
 from replica.protocol.znodes import TableZnodes
 from replica.server.service.server import DEFAULT_DATABASE, Server
@@ -21,7 +22,7 @@ async def check_ids_have_their_rows(
 
     As in ClickHouse, the ids of rows that are `gone`, because their last copy was destroyed, stay (test_races.py).
     """
-    stored = set((await server.scan(DEFAULT_DATABASE, "t")).column("k").to_pylist())
+    stored = set((await server.scan(Scan(DEFAULT_DATABASE, "t"))).column("k").to_pylist())
     keys = {known: each.keys for each in blocks for known in each.ids}
     for kind in HashKind:
         for block_id in await session.children(table.deduplication_directory(kind)):

@@ -26,6 +26,7 @@ from clickhouse_sim.simulation.runners.cluster_workload import ClusterWorkload
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.commands import ColumnDefinition, Command, CreateSpecialTable, DropTable, InsertOptions
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from replica.protocol.plurals import counted
 
 ONE_OWNER = INVARIANTS.add("a strict KeeperMap insert owns its key")
@@ -96,5 +97,5 @@ class KeeperMapWorkload(ClusterWorkload[KeeperMapPlan]):
         while True:
             await asyncio.sleep(60)  # for new sessions, and for a lagging follower
             with suppress(ClickHouseError):
-                rows = await self.cluster.server(replica).scan(*_LOCKS.name)
+                rows = await self.cluster.server(replica).scan(Scan(*_LOCKS.name))
                 return {row["k"]: row["owner"] for row in rows.to_pylist()}

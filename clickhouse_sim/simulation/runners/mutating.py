@@ -48,6 +48,7 @@ from coordinator.api import Session
 from coordinator.core.processor import Transaction
 from replica.api.commands import Command, Engine
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData
+from replica.api.rows import Scan
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
 from replica.server.service.server import DEFAULT_DATABASE
@@ -282,7 +283,7 @@ class MutationWorkload(ClusterWorkload[MutationPlan]):
         clears = sum(mutation.statement.sql.startswith("(CLEAR") for mutation in self._model.recorded.values())
         columns = self._alters.model.check_definitions(definitions, clears if self.plan.replicated else 0)
         for name, server in servers.items():
-            check_values(name, await server.scan(DEFAULT_DATABASE, "t"), columns)
+            check_values(name, await server.scan(Scan(DEFAULT_DATABASE, "t")), columns)
             if self.plan.replicated:
                 wrong = server.replicated_table(DEFAULT_DATABASE, "t").state.wrong_metadata_version
                 if wrong is not None:
@@ -293,7 +294,7 @@ class MutationWorkload(ClusterWorkload[MutationPlan]):
             await self._check_schema()
         for name in self._names:
             server = self.cluster.server(name)
-            rows = model_rows(await server.scan(DEFAULT_DATABASE, "t"))
+            rows = model_rows(await server.scan(Scan(DEFAULT_DATABASE, "t")))
             self._model.check_table(name, self._feed.active(), rows)
             if self.plan.replicated:
                 check_queue(name, server)

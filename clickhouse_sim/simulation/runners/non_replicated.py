@@ -34,6 +34,7 @@ from clickhouse_sim.simulation.world.events import Kind
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from replica.definition.metadata.table_structure import TableStructure
 from replica.protocol.plurals import counted
 from replica.server.engines.merge_tree import PlainTable
@@ -232,7 +233,7 @@ class PlainWorkload(ClusterWorkload[PlainPlan]):
     async def _check_rows(self) -> None:
         state = self._table().state
         check_shown([part.name for part in state.store.active_parts()])
-        shown = (await self.cluster.server(SERVER).scan(DEFAULT_DATABASE, "t", ["k"]))["k"].to_pylist()
+        shown = (await self.cluster.server(SERVER).scan(Scan(DEFAULT_DATABASE, "t", ["k"])))["k"].to_pylist()
         groups = [
             each.keys
             for each in ids_of_blocks(self._structure, self._inserts)

@@ -23,6 +23,7 @@ from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError, Session
 from replica.api.commands import InsertOptions, InsertStatus, KillPartMove, MovePartToShard, OptimizeTable
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from replica.protocol.part_move import MoveState, PartMove, parse_pins
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
@@ -170,7 +171,7 @@ class PartMoveWorkload(ShardedWorkload[PartMovePlan]):
     async def _check_rows(self) -> None:
         """Check that any pair of replicas, one from each shard, has every stored row exactly once."""
         keys = {
-            name: Counter((await self.cluster.server(name).scan(*_NAME)).column("k").to_pylist())
+            name: Counter((await self.cluster.server(name).scan(Scan(*_NAME))).column("k").to_pylist())
             for name in _TOPOLOGY.servers
         }
         first, second = ([name for name in keys if _TABLES[name] == shard] for shard in _SHARDS)

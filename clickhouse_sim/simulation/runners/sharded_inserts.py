@@ -33,6 +33,7 @@ from replica.api.commands import (
 )
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import Point
+from replica.api.rows import Scan
 from replica.protocol.plurals import counted
 from replica.protocol.topology import Shard, Topology
 from replica.storage.runtime.fault_points import FaultPoints
@@ -159,7 +160,7 @@ class ShardedInsertWorkload(ShardedWorkload[ShardedPlan], FaultPoints):
     async def _check_rows(self) -> None:
         for number, shard in enumerate(self.cluster.topology.shards, start=1):
             for name in shard.replicas:
-                stored = Counter((await self.cluster.server(name).scan("default", "t"))["k"].to_pylist())
+                stored = Counter((await self.cluster.server(name).scan(Scan("default", "t")))["k"].to_pylist())
                 for key in range(len(self._acknowledged) * _ROWS):
                     self._check_row(key, stored[key], number, name)
 

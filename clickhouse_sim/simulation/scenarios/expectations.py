@@ -12,6 +12,7 @@ from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.scenarios.scenario import Step
 from coordinator.api import Session
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 
 EXPECTATIONS = ("once", "not there", "parts", "queue", "readonly", "writable")
 
@@ -21,7 +22,7 @@ async def unmet(step: Step, cluster: SimulatedCluster, table: tuple[str, str], s
     if step.kind in ("once", "not there"):
         keys = block_of(int(step.values["block"])).column("k").to_pylist()
         for name in step.values["names"].split():
-            copies = Counter((await cluster.server(name).scan(*table, ["k"])).column("k").to_pylist())
+            copies = Counter((await cluster.server(name).scan(Scan(*table, ["k"]))).column("k").to_pylist())
             if set(found := [copies[key] for key in keys]) != {int(step.kind == "once")}:
                 return f"{name} has its rows {found} times"
         return ""
@@ -53,7 +54,7 @@ async def cluster_work(cluster: SimulatedCluster) -> str:
             unfinished["part_moves_between_shards"] = lambda row: row["state"] not in ("DONE", "CANCELLED")
         for table, is_unfinished in unfinished.items():
             try:
-                if any(map(is_unfinished, (await server.scan("system", table)).to_pylist())):
+                if any(map(is_unfinished, (await server.scan(Scan("system", table))).to_pylist())):
                     return f"{name} has unfinished work in system.{table}"
             except ClickHouseError as error:
                 return f"{name} cannot read system.{table}: {error.message}"
@@ -63,5 +64,5 @@ async def cluster_work(cluster: SimulatedCluster) -> str:
 async def _system_rows(
     cluster: SimulatedCluster, who: str, name: str, table: tuple[str, str]
 ) -> list[dict[str, Any]]:
-    rows = (await cluster.server(who).scan("system", name)).to_pylist()
+    rows = (await cluster.server(who).scan(Scan("system", name))).to_pylist()
     return [row for row in rows if (row["database"], row["table"]) == table]

@@ -35,6 +35,7 @@ from clickhouse_sim.sql.statements.parse import parse_script
 from clickhouse_sim.sql.text.script import split_script
 from replica.api.commands import BlockOutcome, Command, CreateReplicatedDatabase, EnqueueDdl, InsertOptions, Question
 from replica.api.errors import ClickHouseError, NetworkError
+from replica.api.rows import InsertBlock, Scan
 from replica.server.service.server import Server
 
 T = TypeVar("T")
@@ -144,26 +145,8 @@ class Link:
             return self._read(lambda server: server.execute(command))
         return wait(self.client.execute(self.replica, command))
 
-    def scan(
-        self,
-        database: str,
-        table: str,
-        columns: list[str] | None = None,
-        paths: Sequence[str] = (),
-        *,
-        sequential_consistency: bool = False,
-        enough_rows: int | None = None,
-    ) -> pa.Table:
-        return self._read(
-            lambda server: server.scan(
-                database,
-                table,
-                columns,
-                paths,
-                sequential_consistency=sequential_consistency,
-                enough_rows=enough_rows,
-            )
-        )
+    def scan(self, request: Scan) -> pa.Table:
+        return self._read(lambda server: server.scan(request))
 
     def insert(
         self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None
@@ -176,7 +159,7 @@ class Link:
         sent = SentBlock(self.client.name, self.replica, table, block, options, number, self.statement)
         self.witness.inserting(sent)
         if self.is_worker:
-            outcome = await self.cluster.server(self.replica).insert(*table, options, number, block)
+            outcome = await self.cluster.server(self.replica).insert(InsertBlock(*table, options, number, block))
         else:
             outcome = await self.client.insert(self.replica, table[1], options, block, number, database=table[0])
         self.witness.inserted(sent, outcome)

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from typing import Any
 
 import pyarrow as pa
 
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.network import Answer, Network
-from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
+from replica.api.commands import BlockOutcome, Command, from_json, to_json
+from replica.api.rows import InsertBlock, Scan
 from replica.storage.runtime.environment import Peer, Peers
 
 
@@ -38,15 +39,13 @@ class _Peer:
     async def execute(self, command: Command) -> list[dict[str, Any]]:
         return list(json.loads(await self._ask(["execute", to_json(command)])))
 
-    async def insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome:
-        header = ["insert", database, table, to_json(options), source_number]
-        outcome: BlockOutcome = from_json(await self._ask(header, table_to_bytes(block)))
+    async def insert(self, request: InsertBlock) -> BlockOutcome:
+        header = ["insert", *request.name, to_json(request.options), request.source_number]
+        outcome: BlockOutcome = from_json(await self._ask(header, table_to_bytes(request.block)))
         return outcome
 
-    async def scan(self, database: str, table: str, columns: list[str] | None = None) -> pa.Table:
-        return table_from_bytes(await self._ask(["scan", database, table, columns]))
+    async def scan(self, request: Scan) -> pa.Table:
+        return table_from_bytes(await self._ask(["scan", *astuple(request)]))
 
     async def _ask(self, header: list[Any], payload: bytes = b"") -> bytes:
         peers, request = self.peers, json.dumps(header).encode() + b"\n" + payload
@@ -65,9 +64,11 @@ def answer_peers(server: Peer) -> Answer:
         if what == "execute":
             return json.dumps(await server.execute(from_json(*arguments))).encode()
         if what == "scan":
-            return table_to_bytes(await server.scan(*arguments))
+            return table_to_bytes(await server.scan(Scan(*arguments)))
         database, table, options, number = arguments
-        outcome = await server.insert(database, table, from_json(options), number, table_from_bytes(payload))
+        outcome = await server.insert(
+            InsertBlock(database, table, from_json(options), number, table_from_bytes(payload))
+        )
         return to_json(outcome).encode()
 
     return answer

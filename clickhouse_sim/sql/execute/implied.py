@@ -37,6 +37,7 @@ from replica.api.commands import (
 )
 from replica.api.commands.entities import EntityCommand
 from replica.api.errors import NetworkError
+from replica.api.rows import Scan
 
 CatalogChange = (
     Definition
@@ -153,7 +154,7 @@ def one_per_log(servers: Servers, database: str, table: str) -> list[Member]:
     covered = set()
     for member in dict.fromkeys([*firsts, *(each for each in servers.members() if each.address)]):
         with servers.connect(member) as replica:
-            rows = replica.scan("system", "replicas", ["database", "table", "zookeeper_path"]).to_pylist()
+            rows = replica.scan(Scan("system", "replicas", ["database", "table", "zookeeper_path"])).to_pylist()
         for row in rows:
             if (row["database"], row["table"]) == (database, table):
                 chosen.setdefault(row["zookeeper_path"], member)

@@ -14,6 +14,7 @@ from clickhouse_sim.sql.servers import BlockSink, Member, Replica, Servers
 from clickhouse_sim.sql.session.temporary.names import TEMPORARY_DATABASE
 from clickhouse_sim.sql.session.temporary.tables import TemporaryTables
 from replica.api.commands import Command, InsertOptions, ListTables
+from replica.api.rows import Scan
 from replica.definition.expression.defaults import with_columns
 from replica.schema import TableSchema, conform
 
@@ -52,21 +53,10 @@ class _SessionReplica:
             return [*self.server.execute(command), *self.temporary.execute(command)]
         return (self.temporary if is_temporary(command) else self.server).execute(command)
 
-    def scan(
-        self,
-        database: str,
-        table: str,
-        columns: list[str] | None = None,
-        paths: Sequence[str] = (),
-        *,
-        sequential_consistency: bool = False,
-        enough_rows: int | None = None,
-    ) -> pa.Table:
-        rows = self._owner(database).scan(
-            database, table, columns, paths, sequential_consistency=sequential_consistency, enough_rows=enough_rows
-        )
-        if database == SYSTEM and self.has_session and (own := self.temporary.system_rows(table)):
-            return _appended(rows, own, described_schema(self.server, database, table))
+    def scan(self, request: Scan) -> pa.Table:
+        rows = self._owner(request.database).scan(request)
+        if request.database == SYSTEM and self.has_session and (own := self.temporary.system_rows(request.table)):
+            return _appended(rows, own, described_schema(self.server, *request.name))
         return rows
 
     def insert(

@@ -12,6 +12,7 @@ from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.context import Context
 from replica.api.commands import KillQuery
 from replica.api.errors import error_class
+from replica.api.rows import Scan
 from replica.definition.sql_engine.syntax import Node, parse, to_sql
 
 _COLUMNS = ("kill_status", "query_id", "user", "query")
@@ -56,7 +57,7 @@ def check_noop(noun: str, context: Context) -> None:
 
 
 def _cancelled(replica: Replica) -> list[str]:
-    rows = replica.scan("system", "processes", ["query_id", "is_cancelled"]).to_pylist()
+    rows = replica.scan(Scan("system", "processes", ["query_id", "is_cancelled"])).to_pylist()
     return [row["query_id"] for row in rows if row["is_cancelled"]]
 
 

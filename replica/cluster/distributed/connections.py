@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import pyarrow as pa
 
-from replica.api.commands import BlockOutcome, InsertOptions, ProbeTable
+from replica.api.commands import BlockOutcome, ProbeTable
 from replica.api.errors import (
     AllConnectionTriesFailed,
     AllReplicasAreStale,
@@ -22,13 +22,13 @@ from replica.api.errors import (
     UnknownDatabase,
     UnknownTable,
 )
+from replica.api.rows import InsertBlock, Scan
 from replica.cluster.distributed.settings import SendSettings
 from replica.storage.runtime.environment import Environment, Peer, shuffled
 
 T = TypeVar("T")
 Name = tuple[str, str]
-Insert = Callable[[InsertOptions, int, pa.Table], Awaitable[BlockOutcome]]
-LocalInsert = Callable[[str, str, InsertOptions, int, pa.Table], Awaitable[BlockOutcome]]
+Insert = Callable[[InsertBlock], Awaitable[BlockOutcome]]
 
 REPLICA_DRAW = "replica of a shard"
 _ERROR_HALF_LIFE_SECONDS = 60
@@ -50,7 +50,7 @@ class Connection:
 class Connections:
     """The other servers as one server sees them. It prefers those that have failed less often recently."""
 
-    def __init__(self, environment: Environment, own_name: str, own: Peer, write_locally: LocalInsert) -> None:
+    def __init__(self, environment: Environment, own_name: str, own: Peer, write_locally: Insert) -> None:
         self.own_name = own_name
         self._own = own
         self._write_locally = write_locally
@@ -98,25 +98,24 @@ class Connections:
             settings.handshake_timeout_ms / 1000, name, partial(server.execute, ProbeTable(*table))
         )
 
-        async def insert(options: InsertOptions, number: int, block: pa.Table) -> BlockOutcome:
-            return await _within(
-                settings.receive_timeout, name, partial(server.insert, *table, options, number, block)
-            )
+        async def insert(request: InsertBlock) -> BlockOutcome:
+            return await _within(settings.receive_timeout, name, partial(server.insert, request))
 
         return Connection(name, table, insert, row["columns"], row["is_readonly"], row["delay"])
 
     async def to_own(self, table: Name) -> Connection:
         """Write to this server's table directly, as `prefer_localhost_replica` does. Raises UnknownTable."""
         (row,) = await self._own.execute(ProbeTable(*table))
-        return Connection(self.own_name, table, partial(self._write_locally, *table), row["columns"])
+        return Connection(self.own_name, table, self._write_locally, row["columns"])
 
     async def scan(self, replicas: Sequence[str], table: Name, columns: list[str]) -> pa.Table:
         """Read a table on this server if it is one of the replicas, or else on another. Raises as `to_shard`."""
+        request = Scan(*table, columns)
         if self.own_name in replicas:
-            return await self._own.scan(*table, columns)
+            return await self._own.scan(request)
         settings = SendSettings()
         name = (await self.to_shard(replicas, table, settings)).server
-        return await _within(settings.receive_timeout, name, partial(self._peers.connect(name).scan, *table, columns))
+        return await _within(settings.receive_timeout, name, partial(self._peers.connect(name).scan, request))
 
     def note_failure(self, name: str) -> None:
         self._errors[name] = min(self._errors[name] + 1, _ERROR_CAP)

@@ -13,6 +13,7 @@ import pyarrow as pa
 
 from replica.api.commands import BlockOutcome, InsertOptions
 from replica.api.errors import IllegalColumn, NoSuchColumnInTable
+from replica.api.rows import InsertBlock
 from replica.cluster.distributed.connections import Connection
 from replica.cluster.distributed.settings import SendSettings
 from replica.definition.expression.conversion import converted
@@ -58,7 +59,9 @@ class ShardInsert:
     async def send(self, block: pa.Table) -> BlockOutcome:
         """Raises the server's error. After NetworkError or SocketTimeout, the block may or may not be stored."""
         self._number += 1
-        return await self.connection.insert(self._options, self._number - 1, block)
+        return await self.connection.insert(
+            InsertBlock(*self.connection.table, self._options, self._number - 1, block)
+        )
 
 
 def one_batch(rows: pa.Table) -> pa.RecordBatch:

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import asyncio
 
-import pyarrow as pa
-
 from replica.api.commands import CreateTable, OptimizeTable, PartitionCommand
 from replica.api.errors import ClickHouseError
 from replica.replication.background.old_parts import delete_old_parts
@@ -18,7 +16,6 @@ from replica.replication.partition_commands.plain import carry_out_plain
 from replica.replication.partition_commands.replace_local import settle_replacement
 from replica.replication.state.non_replicated import PlainState
 from replica.replication.state.optimize import asked_by
-from replica.replication.state.scan import scan_parts
 from replica.replication.state.stored_table import ServerShare
 from replica.server.engines.with_parts import TableWithParts
 from replica.storage.runtime.cancellation import resume_cancellation
@@ -76,9 +73,3 @@ class PlainTable(TableWithParts[PlainState]):
     async def alter_settings(self, definition: CreateTable) -> None:
         await super().alter_settings(definition)
         await self.state.resize_log()
-
-    async def scan(
-        self, columns: list[str] | None, *, sequential_consistency: bool = False, enough_rows: int | None = None
-    ) -> pa.Table:
-        """The rows of all parts that are active at this moment, in order of part name: always consistent."""
-        return await scan_parts(self.state, columns, enough_rows=enough_rows)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -12,6 +13,7 @@ import pyarrow as pa
 from replica.api.commands import CreatePlainView, ListParts, PrunePartitions, SyncMode
 from replica.api.errors import NoSuchColumnInTable, NoSuchDataPart, TooDeepRecursion
 from replica.api.fault_points import Point
+from replica.api.rows import Scan
 from replica.cluster.distributed.table import DistributedTable
 from replica.definition.expression.conversion import converted
 from replica.definition.expression.defaults import with_columns
@@ -19,7 +21,7 @@ from replica.definition.sql_engine.syntax import Node
 from replica.replication.state.listed_parts import KEY_PREFIX, listed_parts, scan_listed
 from replica.replication.state.memory import MemoryTable
 from replica.replication.state.partition_pruning import can_prune, pruned_partitions
-from replica.replication.state.scan import Readable, everything
+from replica.replication.state.scan import Readable, everything, scan_parts
 from replica.replication.state.special import Neighbours, SpecialTable
 from replica.schema import Column, TableSchema, conform
 from replica.server.engines.replicated_merge_tree import ReplicatedTable
@@ -35,29 +37,18 @@ class Reads:
         self._workers = workers
         self.on_memory_read: Callable[[MemoryTable], None] = lambda _: None
 
-    async def scan(
-        self,
-        name: Name,
-        columns: list[str] | None = None,
-        *,
-        sequential: bool = False,
-        enough_rows: int | None = None,
-        trail: tuple[Name, ...] = (),
-        keys: Sequence[str] = (),
-    ) -> pa.Table:
-        """Return the named columns, or all stored ones, with the types that the name declares.
-
-        With `keys` from `list_parts`, only those parts are read.
-        """
+    async def scan(self, request: Scan, trail: tuple[Name, ...] = ()) -> pa.Table:
+        """Return rows with the types that the name declares. Keys from `list_parts` choose the parts."""
+        name, columns, keys = request.name, request.columns, request.paths
         if keys and keys[0].startswith(KEY_PREFIX):
-            return await scan_listed(self._with_parts(name).state, keys, columns, enough_rows)
+            return await scan_listed(self._with_parts(name).state, keys, columns, request.enough_rows)
         last = self._views.written(name)[-1]
         shown, held = self._views.schema(name), self._views.schema(last)
         names = list(shown.stored.names) if columns is None else columns
         computed = tuple(each for each in names if each in held and each not in held.stored)
         retyped = [n for n in names if n in shown and n in held and shown.column(n).type != held.column(n).type]
         read = [*held.stored.names, *(each for each in names if each not in held)] if computed else names
-        rows = await self._stored(last, read, sequential, enough_rows, trail)
+        rows = await self._stored(replace(request, database=last[0], table=last[1], columns=read), trail)
         if not (computed or retyped):
             return rows
         return await self._workers.run(
@@ -66,10 +57,7 @@ class Reads:
 
     async def list_parts(self, command: ListParts) -> list[dict[str, Any]]:
         table = self._with_parts((command.database, command.table))
-        await _before_read(table, command.sequential_consistency)
-        readable: Readable = everything
-        if isinstance(table, ReplicatedTable):
-            readable = await table.readable(sequential=command.sequential_consistency)
+        readable = await _begin_read(table, command.sequential_consistency)
         version = version_of(table.definition, table.state.structure.schema)
         return listed_parts(table.state, readable, version, command.settings)
 
@@ -102,7 +90,7 @@ class Reads:
         while True:
             version, empty = self._views.version(name), self._views.empty_snapshot(name)
             try:
-                rows = await self.scan(name, empty.rows.column_names, sequential=sequential, trail=trail)
+                rows = await self.scan(Scan(*name, empty.rows.column_names, sequential_consistency=sequential), trail)
             except NoSuchColumnInTable:
                 if self._views.version(name) == version:
                     raise
@@ -125,9 +113,9 @@ class Reads:
             found.append(await self._workers.run("scan", partial(conform, rows, schema)))
         return pa.concat_tables(found).select(wanted)
 
-    async def _stored(
-        self, name: Name, columns: list[str], sequential: bool, enough_rows: int | None, trail: tuple[Name, ...]
-    ) -> pa.Table:
+    async def _stored(self, request: Scan, trail: tuple[Name, ...]) -> pa.Table:
+        """Read the table or view that holds the rows itself. The request names its columns."""
+        name, columns, sequential = request.name, request.columns or [], request.sequential_consistency
         self._views.check_read(name)
         schema = self._views.schema(name)
         if name in self._views.distributed:
@@ -148,16 +136,17 @@ class Reads:
             self.on_memory_read(table)
             rows = table.rows()
         else:
-            await _before_read(table, sequential)
-            return await table.scan(columns, sequential_consistency=sequential, enough_rows=enough_rows)
+            readable = await _begin_read(table, sequential)
+            return await scan_parts(table.state, columns, readable, request.enough_rows)
         return rows.select([schema.column(each).name for each in columns])
 
 
-async def _before_read(table: Table, sequential: bool) -> None:
-    """On Cloud, a sequentially consistent read waits for the parts that this replica lacks."""
+async def _begin_read(table: Table, sequential: bool) -> Readable:
+    """Choose the parts that may be read. On Cloud, a sequentially consistent read first waits for missing ones."""
     if sequential and isinstance(table, ReplicatedTable) and table.state.server.configured.is_cloud:
         await table.sync(SyncMode.LIGHTWEIGHT)
     await table.state.reach(Point.BEFORE_READ)
+    return await table.readable(sequential=sequential) if isinstance(table, ReplicatedTable) else everything
 
 
 def _converted(rows: pa.Table, names: list[str], held: TableSchema, shown: TableSchema) -> pa.Table:

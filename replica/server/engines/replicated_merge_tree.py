@@ -12,8 +12,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 
-import pyarrow as pa
-
 from coordinator.api import CoordinationError, CoordinatorUnreachable, Delete
 from coordinator.primitives.brief import brief_if
 from replica.api.causes import caused_by
@@ -45,7 +43,7 @@ from replica.replication.partition_commands.logged import Logged, wait_until_don
 from replica.replication.quorum.settled_parts import settled_parts
 from replica.replication.state.optimize import Optimize, asked_by
 from replica.replication.state.replicated import TableState
-from replica.replication.state.scan import Readable, everything, scan_parts
+from replica.replication.state.scan import Readable, everything
 from replica.replication.state.stored_table import ServerShare
 from replica.server.engines.with_parts import TableWithParts
 from replica.storage.parts.part_files import checked_header, is_small, unchanged_data
@@ -210,20 +208,11 @@ class ReplicatedTable(TableWithParts[TableState]):
         except CoordinationError as problem:
             raise KeeperException(f"{what} of {self.state.full_name} did not finish: {problem}") from problem
 
-    async def scan(
-        self, columns: list[str] | None, *, sequential_consistency: bool = False, enough_rows: int | None = None
-    ) -> pa.Table:
-        """The rows of all parts that are active at this moment, in order of part name.
-
-        With `sequential_consistency` only of those that `replica.replication.quorum.settled_parts` calls settled.
-        Raises ReplicaIsNotInQuorum and KeeperException then.
-        """
-        return await scan_parts(
-            self.state, columns, await self.readable(sequential=sequential_consistency), enough_rows
-        )
-
     async def readable(self, *, sequential: bool) -> Readable:
-        """Return the filter for the parts that a SELECT may read. Raises as `scan`."""
+        """Return the filter for the parts that a SELECT may read: with `sequential`, those that have their quorum.
+
+        Raises ReplicaIsNotInQuorum and KeeperException.
+        """
         if not sequential:
             return everything
         with self._as_keeper_exception("SELECT with select_sequential_consistency"):

@@ -22,6 +22,7 @@ from replica.api.commands import (
     RowSource,
 )
 from replica.api.errors import TooDeepRecursion, UnknownDatabase, UnknownTable
+from replica.api.rows import InsertBlock
 from replica.cluster.distributed.settings import SendSettings
 from replica.cluster.distributed.sink import DistributedSink, Statement
 from replica.cluster.distributed.table import DistributedTable
@@ -55,27 +56,23 @@ class Writes:
         self._reads = Reads(views, workers)
         self._statements: dict[str, Statement] = {}
 
-    async def insert(self, name: Name, options: InsertOptions, source_number: int, block: pa.Table) -> BlockOutcome:
+    async def insert(self, request: InsertBlock) -> BlockOutcome:
+        name, options = request.name, request.options
         table = self._target(name, options)
-        block, route = await self._forwarded(name, block, options), await self._route(name, options)
-        return await self._write(name, table, options, source_number, block, route)
+        block, route = await self._forwarded(name, request.block, options), await self._route(name, options)
+        return await self._write(replace(request, block=block), table, route)
 
     async def _write(
-        self,
-        name: Name,
-        table: Table | MemoryTable | DistributedTable,
-        options: InsertOptions,
-        source_number: int,
-        block: pa.Table,
-        route: Route,
+        self, request: InsertBlock, table: Table | MemoryTable | DistributedTable, route: Route
     ) -> BlockOutcome:
         """Write to the table and the views that the insert has found."""
+        options, source_number, block = request.options, request.source_number, request.block
         token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
         if isinstance(table, DistributedTable):
             return await self._insert_sharded(table, options, [token], block, route, is_async=False)
         if isinstance(table, MemoryTable):
             return await insert_into_memory(table, options, [token], block, route, is_async=False)
-        if source_number and options.insert_deduplication_token and self._starts_new_inserts(name, options):
+        if source_number and options.insert_deduplication_token and self._starts_new_inserts(request.name, options):
             outcome = await table.insert(options, 0, block.replace_schema_metadata(), route)
             return replace(outcome, source_number=source_number)
         return await table.insert(options, source_number, block, route)
@@ -92,7 +89,8 @@ class Writes:
         self, name: Name, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
     ) -> BlockOutcome:
         if self.flushes_as_one(name, options):
-            return await self.insert(name, replace(options, insert_deduplication_token=tokens[0].by_user), 0, block)
+            first = replace(options, insert_deduplication_token=tokens[0].by_user)
+            return await self.insert(InsertBlock(*name, first, 0, block))
         table = self._target(name, options)
         block, route = await self._forwarded(name, block, options), await self._route(name, options)
         if isinstance(table, DistributedTable):

@@ -17,6 +17,7 @@ from replica.api.commands import (
     PartitionCommand,
 )
 from replica.api.errors import CannotParseText, ClickHouseError
+from replica.api.rows import InsertBlock
 from replica.cluster.database.definition import DatabaseSettings
 from replica.cluster.database.metadata import query_of_metadata
 from replica.cluster.ddl_queue.entry import DdlEntry
@@ -70,7 +71,9 @@ class DatabaseTables:
             await self.server.execute(command)
         if isinstance(table := statement.commands[0], Definition):
             for number, block in enumerate(statement.rows):
-                outcome = await self.server.insert(table.database, table.table, statement.options, number, block)
+                outcome = await self.server.insert(
+                    InsertBlock(table.database, table.table, statement.options, number, block)
+                )
                 if failure := outcome.failure():
                     raise failure
 

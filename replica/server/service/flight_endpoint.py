@@ -5,11 +5,8 @@
 | `do_action("version")` | nothing | the version of chsim; a client asks before its first call |
 | `do_action("engine")` | nothing | why the SQL engine cannot run queries; empty if it can |
 | `do_action("command", …)` | a command as `commands.to_json` writes it | one result a row, each a JSON object |
-| `do_get(ticket)` | `{"database", "table", "columns", "paths", "settings"}`; columns null: all | the table's rows |
+| `do_get(ticket)` | the fields of a `Scan`, as a JSON object | the table's rows |
 | `do_put(descriptor)` | `{"database", "table", "options"}`, then record batches | after each batch its outcome |
-
-The `paths` of a scan, which may be left out, are what system.zookeeper lists; its `settings`, which may be left out
-too, can be `{"select_sequential_consistency": true}`. With `enough_rows`, later rows may be left out.
 
 A record batch of `do_put` is one inserted block; its source number is its place in the call, from 0 or from the
 descriptor's `first_block`. Its outcome comes back as one metadata message, the JSON of a `BlockOutcome`, or
@@ -21,7 +18,7 @@ A traced call names its traces, separated by spaces: after the word `command`, o
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from typing import Any, Protocol, TypeVar
 
@@ -32,6 +29,7 @@ from replica import __version__
 from replica.api.causes import caused_by
 from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
 from replica.api.errors import Aborted, BadArguments, ClickHouseError
+from replica.api.rows import InsertBlock, Scan
 from replica.dedup.chunk_number import with_chunk_number
 from replica.definition.sql_engine.engine import ENGINE
 from replica.schema.sizes import decoded_bytes
@@ -42,7 +40,6 @@ from replica.storage.transfer.flight_host import HostedFlightServer, request_rec
 _LONGEST_NAME = 1024
 _MOST_COLUMNS = 100_000
 _MOST_PATHS = 1000
-_SEQUENTIAL = "select_sequential_consistency"
 _ROWS_PER_BATCH = 65_536
 
 # The time limit of one request. The client may have a shorter one.
@@ -59,22 +56,9 @@ class Server(Protocol):
         """The rows that the command answers, their values fit for JSON."""
         ...
 
-    async def insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome: ...
+    async def insert(self, request: InsertBlock) -> BlockOutcome: ...
 
-    async def scan(
-        self,
-        database: str,
-        table: str,
-        columns: list[str] | None,
-        paths: Sequence[str] = (),
-        *,
-        sequential_consistency: bool = False,
-        enough_rows: int | None = None,
-    ) -> pa.Table:
-        """A snapshot of the table's rows; of all columns when none are named."""
-        ...
+    async def scan(self, request: Scan) -> pa.Table: ...
 
 
 class Endpoint(HostedFlightServer):
@@ -122,15 +106,7 @@ class Endpoint(HostedFlightServer):
     def do_get(self, context: flight.ServerCallContext, ticket: flight.Ticket) -> flight.FlightDataStream:
         with sent_as_flight_errors():
             record = request_record(ticket.ticket)
-            database, table = _table_of(record)
-            scanning = self._server.scan(
-                database,
-                table,
-                _columns_of(record),
-                _paths_of(record),
-                sequential_consistency=_is_sequential(record),
-                **_row_limit(record),
-            )
+            scanning = self._server.scan(_scan_of(record))
             with caused_by(_traces_of(record)):
                 rows = self.answer(scanning, _ANSWER_SECONDS)
             batches = rows.to_batches(max_chunksize=_ROWS_PER_BATCH if rows.num_columns else None)
@@ -156,7 +132,7 @@ class Endpoint(HostedFlightServer):
             try:
                 with INSERT_MEMORY.reservation() as memory, caused_by(_traces_of(record)):
                     memory.hold_block(decoded_bytes(block))
-                    inserting = self._server.insert(database, table, options, source_number, block)
+                    inserting = self._server.insert(InsertBlock(database, table, options, source_number, block))
                     outcome = self.answer(inserting, _ANSWER_SECONDS)
             except ClickHouseError as error:
                 writer.write(json.dumps({"error": json.loads(error.to_json())}).encode())
@@ -172,36 +148,22 @@ def _traces_of(record: dict[str, Any]) -> list[str]:
     return str(record.get("traces", "")).split()
 
 
-def _columns_of(record: dict[str, Any]) -> list[str] | None:
-    columns = record.get("columns")
-    if columns is None:
-        return None
-    if not isinstance(columns, list) or len(columns) > _MOST_COLUMNS or not all(isinstance(c, str) for c in columns):
+def _scan_of(record: dict[str, Any]) -> Scan:
+    columns, paths = record.get("columns"), record.get("paths", [])
+    sequential, enough_rows = record.get("sequential_consistency", False), record.get("enough_rows")
+    if columns is not None and not _is_list(columns, _MOST_COLUMNS, lambda name: isinstance(name, str)):
         raise BadArguments("the columns of a scan must be a list of names, or null for all of them")
-    return columns
-
-
-def _paths_of(record: dict[str, Any]) -> list[str]:
-    paths = record.get("paths", [])
-    if not isinstance(paths, list) or len(paths) > _MOST_PATHS or not all(_is_path(path) for path in paths):
+    if not _is_list(paths, _MOST_PATHS, _is_path):
         raise BadArguments("the paths of a scan must be a list of znode paths")
-    return paths
-
-
-def _is_sequential(record: dict[str, Any]) -> bool:
-    settings = record.get("settings", {})
-    value = settings.get(_SEQUENTIAL, False) if isinstance(settings, dict) else None
-    if not isinstance(value, bool) or set(settings) - {_SEQUENTIAL}:
-        raise BadArguments(f"the only supported scan setting is {{{_SEQUENTIAL}: true}}")
-    return value
-
-
-def _row_limit(record: dict[str, Any]) -> dict[str, int]:
-    if (rows := record.get("enough_rows")) is None:
-        return {}
-    if not isinstance(rows, int) or rows < 0:
+    if not isinstance(sequential, bool):
+        raise BadArguments("sequential_consistency of a scan must be true or false")
+    if enough_rows is not None and (not isinstance(enough_rows, int) or enough_rows < 0):
         raise BadArguments("enough_rows of a scan must be a number of rows")
-    return {"enough_rows": rows}
+    return Scan(*_table_of(record), columns, paths, sequential, enough_rows)
+
+
+def _is_list(value: Any, longest: int, is_item: Callable[[Any], bool]) -> bool:
+    return isinstance(value, list) and len(value) <= longest and all(map(is_item, value))
 
 
 def _is_path(value: Any) -> bool:

@@ -23,6 +23,7 @@ from replica.api.commands import (
     ViewAction,
 )
 from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.api.rows import InsertBlock
 from replica.replication.refresh.task import RefreshTask
 from replica.replication.state.stored_table import ServerShare
 from replica.server.engines.reads import Reads
@@ -132,7 +133,9 @@ class Refreshes:
     async def _insert(self, task: RefreshTask, table: Name, rows: pa.Table) -> None:
         await self._registry.names_are_stable.wait()
         task.check_interrupted()
-        if rows.num_rows and (failure := (await self._writes.insert(table, _INSERT, 0, rows)).failure()):
+        if rows.num_rows and (
+            failure := (await self._writes.insert(InsertBlock(*table, _INSERT, 0, rows))).failure()
+        ):
             raise failure
 
     async def _replace(self, task: RefreshTask, target: Name, rows: pa.Table) -> None:

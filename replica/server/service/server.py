@@ -28,6 +28,7 @@ from replica.api.commands import (
 )
 from replica.api.errors import Aborted, NoSuchDataPart, reporting_full_disk
 from replica.api.fault_points import Point
+from replica.api.rows import InsertBlock, Scan
 from replica.cluster.database.refusals import check_unlogged
 from replica.cluster.ddl_queue.queue import DdlQueue
 from replica.cluster.ddl_queue.worker import Host
@@ -255,39 +256,33 @@ class Server:
 
     # --- rows ------------------------------------------------------------------------------------------------
 
-    async def insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome:
-        """Insert one block, the `source_number`-th of its INSERT, and what materialized views make of it.
+    async def insert(self, request: InsertBlock) -> BlockOutcome:
+        """Insert a block. With `async_insert`, a small one waits in the queue, to be inserted with others.
 
-        With `async_insert`, a small block waits in the queue, to be inserted together with others.
         After a ClickHouseError nothing is written, unless a fault point has raised it.
         """
-        await self._reach(Point.INSERT_RECEIVED, f"{database}.{table}")
-        outcome = await self._insert_locally(database, table, options, source_number, block)
-        await self._reach(Point.BEFORE_RESPONSE, f"{database}.{table}")
+        await self._reach(Point.INSERT_RECEIVED, ".".join(request.name))
+        outcome = await self._insert_locally(request)
+        await self._reach(Point.BEFORE_RESPONSE, ".".join(request.name))
         return outcome
 
-    async def _insert_locally(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome:
+    async def _insert_locally(self, request: InsertBlock) -> BlockOutcome:
         with reporting_full_disk():
-            return await self._insert(database, table, options, source_number, block)
+            return await self._insert(request)
 
-    async def _insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome:
-        await self._components.need(lambda: needed_by_write([(database, table)], self.views, self._config.macros))
+    async def _insert(self, request: InsertBlock) -> BlockOutcome:
+        name, options, block = request.name, request.options, request.block
+        await self._components.need(lambda: needed_by_write([name], self.views, self._config.macros))
         await self._registry.names_are_stable.wait()
-        is_first_chunk = source_number == 0 and not chunk_number(block)
-        if is_first_chunk and block.num_rows and self._writes.may_queue((database, table), options):
-            schema = self.views.schema((database, table))
+        is_first_chunk = request.source_number == 0 and not chunk_number(block)
+        if is_first_chunk and block.num_rows and self._writes.may_queue(name, options):
+            schema = self.views.schema(name)
             listed = conform(block, schema)
             if listed.nbytes < options.async_insert_max_data_size:
-                decided = self._writes.async_deduplication((database, table), options)
-                return await self._async_inserts.insert(database, table, options, listed, decided, schema)
-        await self._reach(Point.BEFORE_WRITE, f"{database}.{table}")
-        return await self._writes.insert((database, table), options, source_number, block)
+                decided = self._writes.async_deduplication(name, options)
+                return await self._async_inserts.insert(*name, options, listed, decided, schema)
+        await self._reach(Point.BEFORE_WRITE, ".".join(name))
+        return await self._writes.insert(request)
 
     async def insert_together(
         self, database: str, table: str, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
@@ -299,30 +294,15 @@ class Server:
         with reporting_full_disk():
             return await self._writes.insert_together((database, table), options, tokens, block)
 
-    async def scan(
-        self,
-        database: str,
-        table: str,
-        columns: list[str] | None = None,
-        paths: Sequence[str] = (),
-        *,
-        sequential_consistency: bool = False,
-        enough_rows: int | None = None,
-    ) -> pa.Table:
-        """Return the rows of a table at this moment, or of a system table. Raises ClickHouseError.
-
-        `paths` are the znodes whose children system.zookeeper is to list, or keys from `ListParts`.
-        `sequential_consistency` is the setting select_sequential_consistency. Rows after the first `enough_rows` may
-        be left out.
-        """
-        system = table if database == SYSTEM_DATABASE else ""
-        await self._components.need(lambda: needed_by_scan(system, sequential_consistency=sequential_consistency))
+    async def scan(self, request: Scan) -> pa.Table:
+        """Return the rows of a table at this moment, or of a system table. Raises ClickHouseError."""
+        system = request.table if request.database == SYSTEM_DATABASE else ""
+        sequential = request.sequential_consistency
+        await self._components.need(lambda: needed_by_scan(system, sequential_consistency=sequential))
         await self._registry.names_are_stable.wait()
         if system:
-            return await scan_system(self._components, table, columns, paths)
-        return await self._reads.scan(
-            (database, table), columns, sequential=sequential_consistency, enough_rows=enough_rows, keys=paths
-        )
+            return await scan_system(self._components, system, request.columns, request.paths)
+        return await self._reads.scan(request)
 
     def table(self, database: str, name: str) -> Table:
         """Return a table. Raises as `TableRegistry.table`."""

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 import pyarrow as pa
 
 from coordinator.api import Coordinator
-from replica.api.commands import BlockOutcome, Command, InsertOptions
+from replica.api.commands import BlockOutcome, Command
 from replica.api.errors import NetworkError
+from replica.api.rows import InsertBlock, Scan
 from replica.storage.runtime.fault_points import FaultPoints
 
 if TYPE_CHECKING:  # the CLI's Flight client imports this module and needs no column types
@@ -157,11 +158,9 @@ class Peer(Protocol):
 
     async def execute(self, command: Command) -> list[dict[str, Any]]: ...
 
-    async def insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome: ...
+    async def insert(self, request: InsertBlock) -> BlockOutcome: ...
 
-    async def scan(self, database: str, table: str, columns: list[str] | None = None) -> pa.Table: ...
+    async def scan(self, request: Scan) -> pa.Table: ...
 
 
 class Peers:

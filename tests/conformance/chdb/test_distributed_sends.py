@@ -11,6 +11,7 @@ from urllib.request import urlopen
 
 import pytest
 
+from replica.api.rows import InsertBlock
 from replica.server.service.server import Server
 from tests.support.cli_cluster import CliCluster
 
@@ -97,10 +98,11 @@ def received(tmp_path_factory):
     found, folder = defaultdict(lambda: defaultdict(list)), tmp_path_factory.mktemp("chdb")
 
     class Recording(Server):
-        async def insert(self, database, table, options, source_number, block):
-            outcome = await super().insert(database, table, options, source_number, block)
+        async def insert(self, request: InsertBlock):
+            outcome = await super().insert(request)
             parts = [(each.block_id, each.status) for each in outcome.parts]
-            found[table][self._config.name].append((block.to_pydict(), options.insert_deduplication_token, parts))
+            token = request.options.insert_deduplication_token
+            found[request.table][self._config.name].append((request.block.to_pydict(), token, parts))
             return outcome
 
     with CliCluster(1, shards=3) as cluster:

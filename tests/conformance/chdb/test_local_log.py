@@ -20,6 +20,7 @@ from replica.api.commands import (
     PartitionCommand,
     SwitchAction,
 )
+from replica.api.rows import InsertBlock, Scan
 from tests.support.cluster import Cluster, definition
 
 pytestmark = [pytest.mark.chdb, pytest.mark.real_time]
@@ -92,7 +93,7 @@ async def make(ours: Cluster, window: int) -> Path:
 
 async def insert(ours: Cluster, key: int) -> bool:
     block = pa.table({"k": pa.array([key, key + 1], pa.uint64())})
-    outcome = await ours.replicas["r1"].server.insert("default", "t", InsertOptions(), 0, block)
+    outcome = await ours.replicas["r1"].server.insert(InsertBlock("default", "t", InsertOptions(), 0, block))
     assert outcome.status in (InsertStatus.STORED, InsertStatus.DUPLICATE)
     return outcome.status is InsertStatus.STORED
 
@@ -159,5 +160,5 @@ async def test_equal_drops_make_equal_files(engine: RealEngine, ours: Cluster, w
             assert engine.insert(table, key) == await insert(ours, key), (sql, key)
         engine.run(sql.format(f"d.{table}"))
         await server.execute(command)
-        assert engine.count(table) == (await server.scan("default", "t")).num_rows, sql
+        assert engine.count(table) == (await server.scan(Scan("default", "t"))).num_rows, sql
         assert contents(folder) == contents(engine.logs(table)), sql

@@ -9,6 +9,7 @@ import pytest
 
 from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import Engine, InsertOptions
+from replica.api.rows import InsertBlock, Scan
 from tests.support.cluster import Cluster, definition, rows
 from tests.support.sql_session import SqlSession
 
@@ -67,14 +68,14 @@ async def test_table_and_target_have_as_many_rows_as_in_clickhouse(real: object,
         options = InsertOptions(
             insert_deduplication_token=token, deduplicate_blocks_in_dependent_materialized_views=behind
         )
-        await server.insert("default", "t", options, 0, rows(*block))
+        await server.insert(InsertBlock("default", "t", options, 0, rows(*block)))
         values = ", ".join(f"({key}, '{key}')" for key in block)
         query(
             f"INSERT INTO d.t{seed} SETTINGS insert_deduplication_token = '{token}', async_insert = 0, "
             f"deduplicate_blocks_in_dependent_materialized_views = {int(behind)} VALUES {values}"
         )
         for name in windows:
-            ours = (await server.scan("default", name)).num_rows
+            ours = (await server.scan(Scan("default", name))).num_rows
             assert ours == int(query(f"SELECT count() FROM d.{name}{seed}")), (name, select, windows, options)
 
 

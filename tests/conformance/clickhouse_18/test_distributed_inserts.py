@@ -4,6 +4,7 @@ import pytest
 
 from benchmarks.processes import NotMeasured
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from replica.protocol.topology import Shard, Topology
 from tests.conformance.clickhouse_18.shards import real_shards
 from tests.support.cluster import let_run, play
@@ -61,7 +62,7 @@ def test_queued_rows_wait_for_their_shard_and_survive_a_kill(real):
         with pytest.raises(ClickHouseError, match="All connection tries failed"):
             await cluster.sql("INSERT INTO d SETTINGS insert_distributed_sync = 1 VALUES (70), (73)")
         await cluster.sql(f"INSERT INTO d VALUES {VALUES}")
-        files = (await cluster.server("r1").scan("system", "distribution_queue"))["data_files"].to_pylist()
+        files = (await cluster.server("r1").scan(Scan("system", "distribution_queue")))["data_files"].to_pylist()
         at_once = await our_keys(cluster, "r1")
         await cluster.kill("r1")
         await cluster.start("r1", "r2")

@@ -25,6 +25,7 @@ from clickhouse_sim.sql.statements.insert.target import schema_of
 from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import DropTable, InsertStatus
 from replica.api.errors import ClickHouseError, UnknownStatusOfInsert
+from replica.api.rows import Scan
 from replica.protocol.log_entry import LogEntry
 from replica.storage.telemetry.part_log import error_code
 from tests.conformance.clickhouse_18.twin_script import REPLICAS, Act, Step
@@ -287,23 +288,23 @@ class OurCluster:
     def _read(self, replica: str, *, sequential_consistency: bool) -> None:
         try:
             with self._client(replica) as client:
-                client.scan("default", "t", sequential_consistency=sequential_consistency)
+                client.scan(Scan("default", "t", sequential_consistency=sequential_consistency))
         except ClickHouseError as error:
             raise Refused(error_code(error), error.message) from error
 
     def is_readonly(self, replica: str) -> bool:
         with self._client(replica) as client:
-            tables: list[dict[str, Any]] = client.scan("system", "replicas").to_pylist()
+            tables: list[dict[str, Any]] = client.scan(Scan("system", "replicas")).to_pylist()
         return any(table["is_readonly"] for table in tables if table["table"] == "t")
 
     def active_parts(self, replica: str) -> list[str]:
         with self._client(replica) as client:
-            parts: list[dict[str, Any]] = client.scan("system", "parts").to_pylist()
+            parts: list[dict[str, Any]] = client.scan(Scan("system", "parts")).to_pylist()
         return [part["name"] for part in parts if part["active"] and part["table"] == "t"]
 
     def rows(self, replica: str) -> list[Row]:
         with self._client(replica) as client:
-            rows = client.scan("default", "t").to_pylist()
+            rows = client.scan(Scan("default", "t")).to_pylist()
         return [(str(row["d"]), row["k"], _text(row["s"])) for row in rows]
 
     def kill(self, replica: str) -> None:

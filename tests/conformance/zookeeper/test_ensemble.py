@@ -19,6 +19,7 @@ from clickhouse_sim.cluster.processes import ProcessId, spawn
 from coordinator.api import Create, Operation, Result
 from replica.api.commands import InsertStatus
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from replica.definition.metadata.settings import ServerSettings
 from replica.replication.keeper.session import ServerSession
 from tests.support.cluster import Cluster, Replica, rows
@@ -197,4 +198,4 @@ async def keys_of(replica: Replica, count: int) -> list[int]:
                 await asyncio.sleep(0.1)
     except TimeoutError:
         pass
-    return sorted((await replica.server.scan("default", "t", ["k"]))["k"].to_pylist())
+    return sorted((await replica.server.scan(Scan("default", "t", ["k"])))["k"].to_pylist())

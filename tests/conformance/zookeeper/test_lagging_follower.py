@@ -11,6 +11,7 @@ from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.client_ports import free_ports
 from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.api.commands import InsertStatus, SyncReplica
+from replica.api.rows import Scan
 from tests.support.cluster import ROOT
 from tests.support.real_time_cluster import RealTimeCluster
 
@@ -66,7 +67,7 @@ async def test_sync_replica_waits_for_the_follower(ensemble, tmp_path):
         assert await observer.children(f"{ROOT}/log") == [], "the follower should be stale"
         asyncio.get_running_loop().call_later(3, link_open.set)
         await r3.server.execute(SyncReplica("default", "t"))
-        assert (await r3.server.scan("default", "t", sequential_consistency=True)).num_rows == 1
+        assert (await r3.server.scan(Scan("default", "t", sequential_consistency=True))).num_rows == 1
     finally:
         link_open.set()
         await observer.close()

@@ -16,6 +16,7 @@ import pytest
 
 from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import ColumnDefinition, DeduplicateInsert, InsertOptions, InsertStatus
+from replica.api.rows import InsertBlock, Scan
 from replica.dedup import block_id
 from replica.dedup.column_stream import column_stream
 from replica.dedup.tokens import SourceToken
@@ -186,7 +187,7 @@ async def test_two_different_source_blocks_that_give_identical_view_rows_are_bot
     r1 = await behind_a_view(cluster)
     outcomes = [await r1.insert(rows(key)) for key in (11, 12, 12)]
     assert [outcome.views[0].parts[0].status for outcome in outcomes] == [STORED, STORED, DUPLICATE]
-    assert (await r1.server.scan("default", "tens")).column("k").to_pylist() == [10, 10]
+    assert (await r1.server.scan(Scan("default", "tens"))).column("k").to_pylist() == [10, 10]
 
 
 async def test_the_views_id_keeps_what_it_passes_on_apart_from_the_same_block_inserted_directly(
@@ -194,10 +195,10 @@ async def test_the_views_id_keeps_what_it_passes_on_apart_from_the_same_block_in
 ) -> None:
     r1 = await behind_a_view(cluster)
     block = rows(11)
-    assert (await r1.server.insert("default", "tens", InsertOptions(), 0, block)).status is STORED
+    assert (await r1.server.insert(InsertBlock("default", "tens", InsertOptions(), 0, block))).status is STORED
     outcome = await r1.insert(block)
     assert outcome.views[0].parts[0].status is STORED
-    assert sorted((await r1.server.scan("default", "tens")).column("k").to_pylist()) == [10, 11]
+    assert sorted((await r1.server.scan(Scan("default", "tens"))).column("k").to_pylist()) == [10, 11]
 
 
 # --- the user's token -----------------------------------------------------------------------------------------

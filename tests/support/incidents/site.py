@@ -23,6 +23,7 @@ from clickhouse_sim.simulation.world.disk_image import DiskImage
 from coordinator.api import NoNode, Session
 from replica.api.commands import InsertStatus, ListTables
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 from replica.protocol.topology import Topology
 from tests.support.cluster import ROOT, Cluster, definition, rows
 
@@ -347,7 +348,9 @@ class ModelSite(Site):
     def _report(self, name: str) -> ServerReport:
         server = self.cluster.server(name)
         try:
-            return server_report(name, {table: wait(server.scan("system", table)).to_pylist() for table in COLUMNS})
+            return server_report(
+                name, {table: wait(server.scan(Scan("system", table))).to_pylist() for table in COLUMNS}
+            )
         except ClickHouseError as error:
             return ServerReport(name, error=error.message)
 

@@ -21,6 +21,7 @@ from replica.api.errors import (
     UnknownDatabase,
     UnknownTable,
 )
+from replica.api.rows import Scan
 from replica.definition.metadata.distributed import distributed_engine
 from replica.definition.sql_engine.syntax import Node, children, to_sql
 from replica.protocol.topology import Shard
@@ -159,5 +160,5 @@ def _delay(name: TableName, source: Source, *, is_needed: bool) -> int:
     if not (is_needed and engine.startswith("Replicated")):
         return 0
     with source.servers.connect(source.servers.local()) as replica:
-        rows = replica.scan("system", "replicas", ["database", "table", "absolute_delay"]).to_pylist()
+        rows = replica.scan(Scan("system", "replicas", ["database", "table", "absolute_delay"])).to_pylist()
     return max((row["absolute_delay"] for row in rows if TableName(row["database"], row["table"]) == name), default=0)

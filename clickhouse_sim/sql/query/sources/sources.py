@@ -19,6 +19,7 @@ from clickhouse_sim.sql.servers import Member, Replica, Servers
 from clickhouse_sim.sql.text.references import TableName
 from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTable, ListParts, PrunePartitions
 from replica.api.errors import NotImplementedInModel, UnknownTable
+from replica.api.rows import Scan
 from replica.definition.expression.settings import Settings
 from replica.definition.sql_engine.rows import arrow_stream
 from replica.protocol.part_name import PartName
@@ -121,12 +122,14 @@ class ClusterSource:
             return columns.arrow_schema.empty_table()
         with self.servers.connect(member or self.servers.local()) as replica:
             rows = replica.scan(
-                name.database,
-                name.table,
-                list(columns.names),
-                paths,
-                sequential_consistency=self.sequential_consistency,
-                enough_rows=self.enough_rows.get(name),
+                Scan(
+                    name.database,
+                    name.table,
+                    list(columns.names),
+                    paths,
+                    sequential_consistency=self.sequential_consistency,
+                    enough_rows=self.enough_rows.get(name),
+                )
             )
         return conform(rows, columns)
 
@@ -144,7 +147,9 @@ class ClusterSource:
             schema = with_mask(schema) if any(each.is_masked for each in batch) else schema
             with self.servers.connect(local) as replica:
                 keys = [each.key.partition(" ")[0] for each in batch]
-                rows = replica.scan(name.database, name.table, list(schema.names), keys, enough_rows=enough_rows)
+                rows = replica.scan(
+                    Scan(name.database, name.table, list(schema.names), keys, enough_rows=enough_rows)
+                )
             return _split(conform(rows, schema), [each.rows for each in batch])
 
         def read_first(batch: Sequence[Part], names: Sequence[str]) -> list[pa.Table]:
@@ -166,7 +171,7 @@ class ClusterSource:
             return 0
         with self.servers.connect(self.servers.local()) as replica:
             return len(
-                replica.scan(name.database, name.table, [], sequential_consistency=self.sequential_consistency)
+                replica.scan(Scan(name.database, name.table, [], sequential_consistency=self.sequential_consistency))
             )
 
 

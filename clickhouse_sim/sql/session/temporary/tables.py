@@ -33,6 +33,7 @@ from replica.api.errors import (
     UnknownDatabase,
     UnknownTable,
 )
+from replica.api.rows import Scan
 from replica.dedup.mode import Deduplication
 from replica.definition.expression.constraints import rows_to_store
 from replica.definition.expression.defaults import with_columns
@@ -138,19 +139,10 @@ class TemporaryTables:
                 )
         return []
 
-    def scan(
-        self,
-        database: str,
-        table: str,
-        columns: list[str] | None = None,
-        paths: Sequence[str] = (),
-        *,
-        sequential_consistency: bool = False,
-        enough_rows: int | None = None,
-    ) -> pa.Table:
-        found = self._table(table)
+    def scan(self, request: Scan) -> pa.Table:
+        found = self._table(request.table)
         stored = found.schema.stored
-        names = stored.names if columns is None else tuple(columns)
+        names = stored.names if request.columns is None else tuple(request.columns)
         rows = pa.concat_tables([stored.arrow_schema.empty_table(), *found.blocks])
         return with_columns(rows, found.schema, names).select(names)
 

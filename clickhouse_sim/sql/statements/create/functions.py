@@ -13,6 +13,7 @@ from clickhouse_sim.sql.query.sources.server_functions import replace_call
 from clickhouse_sim.sql.servers import Servers
 from replica.api.commands.entities import CreateEntities, DropEntities
 from replica.api.errors import BadArguments, NumberOfArgumentsDoesntMatch, error_class
+from replica.api.rows import Scan
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.functions import built_in_functions
 from replica.definition.sql_engine.guard import called_functions
@@ -38,7 +39,7 @@ _SYNTAX = ("lambda", "exists", "grouping", "untuple", "view", "REGEXP")
 
 def stored_functions(servers: Servers) -> dict[str, str]:
     with servers.connect(servers.local()) as replica:
-        rows = replica.scan("system", "user_defined_functions").to_pylist()
+        rows = replica.scan(Scan("system", "user_defined_functions")).to_pylist()
     return {row["name"]: row["create_query"] for row in rows}
 
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import ColumnDefinition, CreateTable
 from replica.api.errors import TableAlreadyExists
+from replica.api.rows import Scan
 from replica.protocol.quoting import backquote, backquote_if_needed, string_literal
 from replica.schema import TableSchema
 from replica.storage.parts.file_names import escape_for_file_name
@@ -72,7 +73,7 @@ def unused_path(path: str, server: Replica, shards: Collection[str], stopped: Se
 
     def children(znode: str) -> set[str]:
         paths = [znode, *(znode.replace("{shard}", shard) for shard in shards)]
-        return set(server.scan("system", "zookeeper", ["name"], paths)["name"].cast("string").to_pylist())
+        return set(server.scan(Scan("system", "zookeeper", ["name"], paths))["name"].cast("string").to_pylist())
 
     candidate, number = path, 1
     while children(candidate):

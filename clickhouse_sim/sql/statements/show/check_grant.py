@@ -9,6 +9,7 @@ from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.statements.create.entities import rights_of
 from replica.api.commands.entities import Right
 from replica.api.errors import NotImplementedInModel
+from replica.api.rows import Scan
 from replica.definition.metadata.rights import allows
 
 
@@ -35,9 +36,9 @@ def check_grant(statement: CheckGrant, replica: Replica) -> Answer:
 
 def _grants_of(user: str, replica: Replica) -> list[list[Right]]:
     """Return the rights of the user, and those of each of its enabled roles."""
-    rows = replica.scan("system", "declarations").to_pylist()
+    rows = replica.scan(Scan("system", "declarations")).to_pylist()
     declared = {(row["kind"], row["name"]): row["grants"] for row in rows}
-    roles = [row for row in replica.scan("system", "role_grants").to_pylist() if row["granted_role_is_default"]]
+    roles = [row for row in replica.scan(Scan("system", "role_grants")).to_pylist() if row["granted_role_is_default"]]
     enabled = [("USER", user)] if ("USER", user) in declared else []
     for kind, name in enabled:
         granted = {("ROLE", row["granted_role_name"]) for row in roles if row[f"{kind.lower()}_name"] == name}

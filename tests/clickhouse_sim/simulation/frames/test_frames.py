@@ -9,6 +9,7 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
+from replica.api.rows import Scan
 from replica.protocol.log_entry import LogEntry
 from tests.support.stories import LESSONS, document_in, lesson, step_with, steps_in, texts
 
@@ -18,7 +19,7 @@ PATH = "/clickhouse/tables/events"
 def system_rows(server, table):
     """Read a system table between two callbacks. These do not wait for anything."""
     with pytest.raises(StopIteration) as done:
-        server.scan("system", table).send(None)
+        server.scan(Scan("system", table)).send(None)
     return done.value.value.to_pylist()
 
 

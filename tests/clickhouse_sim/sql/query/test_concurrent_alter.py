@@ -23,9 +23,9 @@ class Interrupted(SqlSession):
         self._interrupt()
         return super().execute(command)
 
-    def scan(self, *arguments, **options):
+    def scan(self, request):
         self._interrupt()
-        return super().scan(*arguments, **options)
+        return super().scan(request)
 
     def _interrupt(self):
         self._skipped -= 1

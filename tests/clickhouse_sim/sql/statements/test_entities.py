@@ -10,6 +10,7 @@ from clickhouse_sim.sql.statements.parse import parse_statements
 from clickhouse_sim.sql.statements.show.check_grant import CheckGrant, check_grant
 from replica.api.commands import from_json, to_json
 from replica.api.errors import ClickHouseError, NotImplementedInModel
+from replica.api.rows import Scan
 
 
 async def refusal(cluster, sql):
@@ -169,7 +170,9 @@ async def test_check_grant_confirms_only_what_was_granted(cluster, user, rights,
         "GRANT INSERT(k) ON d.t, ALTER ON d.tmp* TO loader; SET DEFAULT ROLE team TO loader"
     )
     statement = CheckGrant(user, rights_of(f"GRANT {rights} TO nobody", "default"))
-    declared = {name: await cluster.server("r1").scan("system", name) for name in ("declarations", "role_grants")}
+    declared = {
+        name: await cluster.server("r1").scan(Scan("system", name)) for name in ("declarations", "role_grants")
+    }
     with nullcontext() if is_granted else pytest.raises(NotImplementedInModel, match="CHECK GRANT"):
         assert check_grant(statement, Mock(scan=lambda _, name: declared[name])).rows == ((1,),)
     assert await cluster.sql(f"CHECK GRANT {rights}") == [(1,)]

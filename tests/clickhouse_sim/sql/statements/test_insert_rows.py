@@ -16,6 +16,7 @@ from replica.api.commands import (
     InsertOptions,
     RowSource,
 )
+from replica.api.rows import Scan
 from replica.schema import TableSchema
 
 CREATE = (
@@ -100,7 +101,7 @@ def test_a_select_of_another_width_is_refused(cluster: Any) -> None:
 def test_bytes_that_are_no_text_come_through_a_select(cluster: Any) -> None:
     cluster.records("sql", r"INSERT INTO t (id, name) VALUES (1, '\xff\xc3\xa9')")
     cluster.records("sql", "INSERT INTO t (id, name) SELECT 2, name FROM t")
-    stored = cluster.run(cluster.servers["r1"].scan("default", "t"))
+    stored = cluster.run(cluster.servers["r1"].scan(Scan("default", "t")))
     assert stored["name"].to_pylist() == [b"\xff\xc3\xa9"] * 2
 
 

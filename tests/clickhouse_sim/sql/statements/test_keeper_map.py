@@ -7,6 +7,7 @@ import pytest
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from clickhouse_sim.simulation.runners.runner import simulate
 from replica.api.errors import BadArguments, KeeperException, LimitExceeded
+from replica.api.rows import Scan
 
 CREATE = "CREATE TABLE latch (holder String, name String) ENGINE = KeeperMap('/latch', 3) PRIMARY KEY name;"
 LOCK = "INSERT INTO latch SETTINGS keeper_map_strict_mode = 1 VALUES ('{}', '{}')"
@@ -14,7 +15,7 @@ ROOT = "/keeper_map_tables/latch"
 
 
 async def holders(cluster, replica="r2"):
-    rows = (await cluster.server(replica).scan("default", "latch")).to_pylist()
+    rows = (await cluster.server(replica).scan(Scan("default", "latch"))).to_pylist()
     return {row["name"].decode(): row["holder"].decode() for row in rows}
 
 

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from replica.api.errors import ClickHouseError
+from replica.api.rows import Scan
 
 pytestmark = pytest.mark.slow
 
@@ -15,7 +16,7 @@ BERTH = (
 
 
 async def scan(cluster, table):
-    rows = await cluster.server("r1").scan("default", table)
+    rows = await cluster.server("r1").scan(Scan("default", table))
     return sorted(
         tuple(each.decode() if isinstance(each, bytes) else each for each in row.values()) for row in rows.to_pylist()
     )

@@ -10,6 +10,7 @@ import pytest
 
 from replica.api.commands import FlushDistributed, InsertOptions, InsertStatus, from_json, to_json
 from replica.api.errors import ClickHouseError, error_class
+from replica.api.rows import InsertBlock, Scan
 from replica.cluster.distributed.sharding import shard_numbers
 from replica.protocol.topology import Shard, Topology
 from tests.support.cluster import eventually, let_run, play
@@ -32,16 +33,18 @@ async def start(cluster, key="k", settings="", shards=None, engine=REPLICATED, c
 async def insert(cluster, *keys, table="d", on="r1", options=None, **settings):
     named = tuple((name, str(value)) for name, value in settings.items())
     options = InsertOptions(**options or {}, view_settings=named)
-    return await cluster.server(on).insert("default", table, options, 0, pa.table({"k": pa.array(keys, pa.int64())}))
+    return await cluster.server(on).insert(
+        InsertBlock("default", table, options, 0, pa.table({"k": pa.array(keys, pa.int64())}))
+    )
 
 
 async def keys(cluster, table="t"):
-    scans = [await cluster.server(name).scan("default", table) for name in cluster.replicas]
+    scans = [await cluster.server(name).scan(Scan("default", table)) for name in cluster.replicas]
     return [sorted(each["k"].to_pylist()) for each in scans]
 
 
 async def queues(cluster, *columns):
-    rows = (await cluster.server("r1").scan("system", "distribution_queue")).to_pylist()
+    rows = (await cluster.server("r1").scan(Scan("system", "distribution_queue"))).to_pylist()
     return [tuple(row[each] for each in columns) for row in rows]
 
 
@@ -96,7 +99,9 @@ def test_a_random_key_follows_the_seed_and_defeats_deduplication():
 async def test_a_key_is_random_if_it_reads_a_random_default(cluster):
     await start(cluster, "r", columns="k Int64, r UInt32 DEFAULT rand()")
     assert (await insert(cluster, 1)).shards[0].is_random
-    listed = await cluster.server("r1").insert("default", "d", InsertOptions(), 0, pa.table({"k": [1], "r": [1]}))
+    listed = await cluster.server("r1").insert(
+        InsertBlock("default", "d", InsertOptions(), 0, pa.table({"k": [1], "r": [1]}))
+    )
     assert not listed.shards[0].is_random
 
 
@@ -108,7 +113,7 @@ async def test_the_key_reads_the_distributed_tables_defaults(cluster, kind, allo
     await cluster.sql(f"ALTER TABLE t MODIFY COLUMN v Int64 {kind} k * 10", "r2")
     await insert(cluster, 2, insert_allow_materialized_columns=allowed)
     await flush(cluster)
-    assert (await cluster.server("r2").scan("default", "t")).to_pylist() == [{"k": 2, "v": value}]
+    assert (await cluster.server("r2").scan(Scan("default", "t"))).to_pylist() == [{"k": 2, "v": value}]
 
 
 async def test_without_a_key_a_setting_must_choose_the_shard(cluster):
@@ -189,9 +194,14 @@ async def test_the_timeout_of_a_foreground_insert_spans_its_blocks(cluster):
     await start(cluster)
     settings = (("distributed_background_insert_timeout", "1"), ("distributed_foreground_insert", "1"))
     options, server = InsertOptions(view_settings=settings, statement_id="s"), cluster.server("r1")
-    assert (await server.insert("default", "d", options, 0, pa.table({"k": [1]}))).status is InsertStatus.QUEUED
+    assert (
+        await server.insert(InsertBlock("default", "d", options, 0, pa.table({"k": [1]})))
+    ).status is InsertStatus.QUEUED
     await let_run(3)
-    assert await error_of(server.insert("default", "d", options, 1, pa.table({"k": [2]}))) == "TIMEOUT_EXCEEDED"
+    assert (
+        await error_of(server.insert(InsertBlock("default", "d", options, 1, pa.table({"k": [2]}))))
+        == "TIMEOUT_EXCEEDED"
+    )
     assert await keys(cluster) == [[], []]
 
 
@@ -427,7 +437,7 @@ async def test_a_token_loses_the_later_blocks_also_with_one_shard(cluster, setti
     await start(cluster, shards=(Shard(("r1",)),))
     options = InsertOptions("token", view_settings=tuple((name, str(value)) for name, value in settings))
     for number in (0, 1):
-        await cluster.server("r1").insert("default", "d", options, number, pa.table({"k": [number + 1]}))
+        await cluster.server("r1").insert(InsertBlock("default", "d", options, number, pa.table({"k": [number + 1]})))
     assert await keys(cluster) == [expected]
 
 

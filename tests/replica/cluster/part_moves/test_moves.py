@@ -9,6 +9,7 @@ import pytest
 
 from replica.api.commands import Action, OptimizeTable
 from replica.api.errors import ClickHouseError, PartIsTemporarilyLocked
+from replica.api.rows import Scan
 from replica.protocol.log_entry import LogEntry
 from replica.replication.merges.assigner import MergeAssigner
 from tests.support.cluster import Cluster, definition, let_run, rows
@@ -32,7 +33,7 @@ NO_UUID = "00000000-0000-0000-0000-000000000000"
 
 
 async def uuids(cluster: Cluster, replica: str) -> list[str]:
-    parts = (await cluster.server(replica).scan("system", "parts")).to_pylist()
+    parts = (await cluster.server(replica).scan(Scan("system", "parts"))).to_pylist()
     return [part["uuid"] for part in parts if part["active"]]
 
 

@@ -28,6 +28,7 @@ from replica.api.errors import (
     UnknownStatusOfInsert,
     UnknownTable,
 )
+from replica.api.rows import InsertBlock, Scan
 from replica.dedup.mode import Deduplication
 from replica.definition.metadata.table_structure import TableStructure
 from replica.replication.async_insert.queue import MOST_FLUSHED, AsyncInserts, _exception
@@ -91,7 +92,7 @@ async def test_different_tokens_go_together_and_each_is_known_again(cluster: Clu
         r1, sent(r1, 10, 12, insert_deduplication_token="b"), sent(r1, 14, insert_deduplication_token="c")
     )
     assert statuses(again) == [InsertStatus.DUPLICATE, InsertStatus.STORED]
-    assert sorted((await r1.server.scan("default", "t")).column("k").to_pylist()) == [2, 4, 6, 14]
+    assert sorted((await r1.server.scan(Scan("default", "t"))).column("k").to_pylist()) == [2, 4, 6, 14]
 
 
 async def test_other_columns_do_not_go_together(cluster: Cluster) -> None:
@@ -99,7 +100,7 @@ async def test_other_columns_do_not_go_together(cluster: Cluster) -> None:
     options = InsertOptions(async_insert=True, async_insert_busy_timeout_max_ms=SLOW, wait_for_async_insert=False)
     options = replace(options, async_insert_busy_timeout_min_ms=SLOW)
     for block in (rows(2), rows(4).select(["k"])):
-        await r1.server.insert("default", "t", options, 0, block)
+        await r1.server.insert(InsertBlock("default", "t", options, 0, block))
     assert len(list(r1.server._async_inserts)) == 2
     await r1.server.execute(FlushAsyncInserts())
     assert await r1.count() == 2
@@ -118,7 +119,7 @@ async def test_only_small_inserts_of_data_wait(cluster: Cluster) -> None:
         ({"async_insert_max_data_size": size}, 0, rows(8), InsertStatus.STORED),
         ({"async_insert_max_data_size": size + 1}, 0, rows(9), InsertStatus.QUEUED),
     ):
-        told = await r1.server.insert("default", "t", replace(options, **changed), number, block)  # type: ignore[arg-type]
+        told = await r1.server.insert(InsertBlock("default", "t", replace(options, **changed), number, block))  # type: ignore[arg-type]
         assert told.status is expected
 
 
@@ -159,7 +160,7 @@ async def test_a_failure_that_nobody_waits_for_is_in_the_log_and_nowhere_else(cl
     await sent(r1, 2, wait_for_async_insert=False)
     await r1.server.execute(DropTable("default", "t"))
     await r1.server.execute(FlushAsyncInserts())
-    (told,) = (await r1.server.scan("system", "asynchronous_insert_log")).to_pylist()
+    (told,) = (await r1.server.scan(Scan("system", "asynchronous_insert_log"))).to_pylist()
     assert told["status"] == "FlushError"
     assert told["exception"].endswith("(UNKNOWN_TABLE)")
     gc.collect()
@@ -199,11 +200,11 @@ async def test_without_waiting_the_answer_is_queued(cluster: Cluster) -> None:
     outcome = await sent(r1, 2, wait_for_async_insert=False)
     assert outcome.status is InsertStatus.QUEUED
     assert await r1.count() == 0
-    (waiting,) = (await r1.server.scan("system", "asynchronous_inserts")).to_pylist()
+    (waiting,) = (await r1.server.scan(Scan("system", "asynchronous_inserts"))).to_pylist()
     assert (waiting["table"], len(waiting["entries.query_id"])) == ("t", 1)
     await r1.server.execute(FlushAsyncInserts())
     assert await r1.count() == 1
-    (told,) = (await r1.server.scan("system", "asynchronous_insert_log")).to_pylist()
+    (told,) = (await r1.server.scan(Scan("system", "asynchronous_insert_log"))).to_pylist()
     assert (told["status"], told["rows"], told["query_id"]) == ("Ok", 1, waiting["entries.query_id"][0])
 
 
@@ -218,7 +219,7 @@ async def test_a_full_batch_has_waited_for_nobody(cluster: Cluster) -> None:
     r1 = await started(cluster)
     await asyncio.gather(*(sent(r1, key, async_insert_max_query_number=2) for key in (2, 4)))
     await flushed(r1, sent(r1, 6))
-    log = (await r1.server.scan("system", "asynchronous_insert_log")).to_pylist()
+    log = (await r1.server.scan(Scan("system", "asynchronous_insert_log"))).to_pylist()
     assert [row["timeout_milliseconds"] for row in log] == [0, 0, SLOW]
 
 
@@ -261,14 +262,14 @@ async def test_a_flush_of_one_table_does_not_wait_for_another_one(cluster: Clust
     queued = {"async_insert_busy_timeout_max_ms": SLOW, "async_insert_busy_timeout_min_ms": SLOW}
     options = InsertOptions(async_insert=True, wait_for_async_insert=False, **queued)
     for table in ("t", "u"):
-        await r1.server.insert("default", table, options, 0, rows(2))
+        await r1.server.insert(InsertBlock("default", table, options, 0, rows(2)))
     everything = asyncio.create_task(r1.server.execute(FlushAsyncInserts()))
     await let_run()
     for table in ("t", "u"):
-        await r1.server.insert("default", table, options, 0, rows(4))
+        await r1.server.insert(InsertBlock("default", table, options, 0, rows(4)))
     async with asyncio.timeout(10):
         await r1.server.execute(FlushAsyncInserts((("default", "u"),)))
-    assert (await r1.server.scan("default", "u")).num_rows == 2
+    assert (await r1.server.scan(Scan("default", "u"))).num_rows == 2
     assert [(buffer.shape.table, len(buffer.inserts)) for buffer in inserts] == [("t", 1)]
     assert not everything.done()
     stuck.set()

@@ -14,6 +14,7 @@ import pytest
 
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import Engine, InsertStatus
+from replica.api.rows import Scan
 from replica.dedup.local_log import LocalLog
 from replica.definition.metadata.settings import MergeTreeSettings
 from replica.protocol.part_name import MAX_LEVEL, PartName
@@ -216,9 +217,9 @@ async def test_the_sink_does_not_fail_counts_the_conflict_and_the_part_log_says_
         (part,) = (await r1.insert(rows(2))).parts
     assert (part.status, part.duplicate_of) == (DUPLICATE, "0_1_1_0")
     assert await r1.count() == 1, "the part is not committed"
-    counts = {row["event"]: row["value"] for row in (await r1.server.scan("system", "events")).to_pylist()}
+    counts = {row["event"]: row["value"] for row in (await r1.server.scan(Scan("system", "events"))).to_pylist()}
     assert counts["DuplicatedInsertedBlocks"] == 1
-    log = (await r1.server.scan("system", "part_log")).to_pylist()
+    log = (await r1.server.scan(Scan("system", "part_log"))).to_pylist()
     assert [(row["error"], row["deduplication_block_ids"]) for row in log] == [
         (0, [part.block_id]),
         (389, [part.block_id]),

@@ -19,6 +19,7 @@ from replica.api.commands import (
     InsertStatus,
     RowSource,
 )
+from replica.api.rows import InsertBlock, Scan
 from replica.storage.telemetry.part_log import PartEventType
 from tests.support.cluster import IMPATIENT, ROOT, Cluster, Replica, definition, eventually, rows
 
@@ -32,7 +33,7 @@ async def one_replica(cluster: Cluster, **changes: object) -> Replica:
 
 
 async def keys(replica: Replica, table: str = "t") -> list[int]:
-    return sorted((await replica.server.scan("default", table)).column("k").to_pylist())
+    return sorted((await replica.server.scan(Scan("default", table))).column("k").to_pylist())
 
 
 # --- 17: an identical insert seems to disappear ----------------------------------------------------------------
@@ -85,11 +86,13 @@ async def in_blocks(replica: Replica, size: int, token: str) -> list[BlockOutcom
     """Twelve rows in blocks of a size, as an INSERT under a max_block_size sends them."""
     return [
         await replica.server.insert(
-            "default",
-            "t",
-            InsertOptions(insert_deduplication_token=token),
-            number,
-            rows(*range(number * size, number * size + size)),
+            InsertBlock(
+                "default",
+                "t",
+                InsertOptions(insert_deduplication_token=token),
+                number,
+                rows(*range(number * size, number * size + size)),
+            )
         )
         for number in range(12 // size)
     ]

@@ -10,6 +10,7 @@ import pytest
 from coordinator.api import Create
 from replica.api.commands import DeduplicateInsert, InsertOptions, InsertStatus
 from replica.api.errors import ClickHouseError, NoSuchColumnInTable, TooManyParts
+from replica.api.rows import InsertBlock, Scan
 from replica.protocol.log_entry import EntryType, LogEntry
 from tests.support.cluster import IMPATIENT, ROOT, Cluster, Replica, eventually, rows
 from tests.support.real_time_cluster import ANYWHERE, LOCAL
@@ -174,13 +175,13 @@ async def test_a_block_that_does_not_fit_is_refused_whole(cluster: Cluster) -> N
 async def test_columns_left_out_get_their_defaults(cluster: Cluster) -> None:
     r1 = await one_replica(cluster)
     await r1.insert(pa.table({"k": [7]}))
-    table = await r1.server.scan("default", "t")
+    table = await r1.server.scan(Scan("default", "t"))
     assert table.to_pylist() == [{"k": 7, "v": b""}]
 
 
 async def test_an_empty_block_makes_nothing(cluster: Cluster) -> None:
     r1 = await one_replica(cluster)
-    outcome = await r1.server.insert("default", "t", InsertOptions(), 0, rows())
+    outcome = await r1.server.insert(InsertBlock("default", "t", InsertOptions(), 0, rows()))
     assert outcome.parts == ()
 
 
@@ -274,5 +275,5 @@ async def test_too_many_parts_are_refused_at_the_beginning_of_an_insert(cluster:
         assert (await r1.insert(rows(key))).status is InsertStatus.STORED
     with pytest.raises(TooManyParts, match="3 in partition 1"):
         await r1.insert(rows(7))
-    begun = await r1.server.insert("default", "t", InsertOptions(), 1, rows(7))
+    begun = await r1.server.insert(InsertBlock("default", "t", InsertOptions(), 1, rows(7)))
     assert begun.status is InsertStatus.STORED, "later blocks of an INSERT go on"

@@ -17,6 +17,7 @@ from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.replication.insert.commit import PartCommit
 from replica.replication.insert.sink import insert_block
+from replica.replication.state.scan import scan_parts
 from replica.storage.parts.part_store import PartState
 from tests.support.cluster import IMPATIENT, PATIENT, ROOT, Cluster, let_run, rows
 from tests.support.idle import IdleReplica, activate, idle_replica, piece_of
@@ -151,12 +152,12 @@ async def test_before_its_commit_it_is_served_to_fetches_and_shown_to_nobody(ins
     async def look() -> None:
         (part,) = state.store.parts()
         served = await inserting.replica.table.send_part("0_0_0_0")
-        seen.append((part.state, (await inserting.replica.table.scan(None)).num_rows, len(served.files)))
+        seen.append((part.state, (await scan_parts(inserting.replica.table.state, None)).num_rows, len(served.files)))
 
     while_committing(inserting, look)
     await inserting.insert(2)
     assert seen == [(PartState.PRE_ACTIVE, 0, 4)]
-    assert (await inserting.replica.table.scan(None)).num_rows == 1
+    assert (await scan_parts(inserting.replica.table.state, None)).num_rows == 1
 
 
 # --- what is tried again ------------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ import pytest
 
 from coordinator.api import CheckNotExists
 from replica.api.commands import BlockOutcome, DeduplicateInsert, InsertOptions, InsertStatus, PartOutcome
+from replica.api.rows import Scan
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
 from replica.definition.expression.defaults import complete
@@ -20,6 +21,7 @@ from replica.protocol.log_entry import LogEntry
 from replica.replication.insert.commit import PartCommit
 from replica.replication.insert.piece import Recipe, pieces_of
 from replica.replication.insert.sink import insert_tokens
+from replica.replication.state.scan import scan_parts
 from replica.storage.telemetry.profile_events import ProfileEvent
 from tests.support.cluster import ROOT, Cluster, eventually, rows
 from tests.support.idle import IdleReplica, activate, idle_replica, system_rows
@@ -43,7 +45,7 @@ class Inserting:
         return outcome
 
     async def keys(self) -> list[int]:
-        return sorted((await self.replica.table.scan(["k"])).column("k").to_pylist())
+        return sorted((await scan_parts(self.replica.table.state, ["k"])).column("k").to_pylist())
 
     async def ids(self) -> list[str]:
         return await self.replica.session.children(IDS)
@@ -302,7 +304,7 @@ async def test_of_blocks_that_share_a_token_each_row_is_stored_once(cluster: Clu
     for name in ("r1", "r2"):
         store = cluster.replicas[name].table().state.store
         await eventually(lambda store=store: sum(part.rows for part in store.active_parts()) == 4)
-        keys = (await cluster.replicas[name].server.scan("default", "t")).column("k").to_pylist()
+        keys = (await cluster.replicas[name].server.scan(Scan("default", "t"))).column("k").to_pylist()
         assert sorted(keys) == [2, 4, 6, 100]
     session = await cluster.session()
     assert await session.children(f"{ROOT}/block_numbers/0") == []

@@ -24,6 +24,7 @@ from coordinator.api import Create, Delete, Session
 from coordinator.clients.local_client import LocalCoordinator
 from replica.api.commands import Action, DropReplica, InsertOptions, InsertStatus, OptimizeTable
 from replica.api.errors import ClickHouseError, KeeperException, NoReplicaHasPart, ReplicaAlreadyExists
+from replica.api.rows import InsertBlock, Scan
 from replica.replication.merges import candidates
 from replica.replication.scheduling import selection
 from replica.replication.state.replicated import TableState
@@ -65,7 +66,9 @@ class Run:
                 await asyncio.sleep(1)
 
     async def insert(self, name: str, number: int) -> None:
-        outcome = await self.world.life(name).server.insert("default", "t", InsertOptions(), 0, block_of(number))
+        outcome = await self.world.life(name).server.insert(
+            InsertBlock("default", "t", InsertOptions(), 0, block_of(number))
+        )
         assert outcome.status is InsertStatus.STORED
 
     async def settled(self) -> None:
@@ -337,9 +340,9 @@ def test_three_lost_sessions_a_day_cause_few_messages_each(days: int) -> None:
         errors: Counter[int] = Counter()
         exceptions: list[str] = []
         for name in it.names:
-            for row in (await it.world.life(name).server.scan("system", "part_log")).to_pylist():
+            for row in (await it.world.life(name).server.scan(Scan("system", "part_log"))).to_pylist():
                 errors[row["error"]] += 1
-            for row in (await it.world.life(name).server.scan("system", "replication_queue")).to_pylist():
+            for row in (await it.world.life(name).server.scan(Scan("system", "replication_queue"))).to_pylist():
                 exceptions.append(row["last_exception"])
         del errors[0]
         return errors, exceptions
@@ -391,6 +394,6 @@ def test_a_create_whose_answer_is_lost_goes_on_where_it_was(name: str, comes_bac
         await it.settled()
         await it.insert("r1", 0)
         await it.settled()
-        return (await it.world.life("r2").server.scan("default", "t")).num_rows
+        return (await it.world.life("r2").server.scan(Scan("default", "t"))).num_rows
 
     assert simulated(2, story) == 4

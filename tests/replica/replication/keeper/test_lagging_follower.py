@@ -8,6 +8,7 @@ from clickhouse_sim.simulation.model.client_history import block_of, rows_of
 from coordinator.api import Watch, WatchOutcome
 from replica.api.commands import Action, DropPartition, DropReplica, InsertOptions, InsertStatus, SyncReplica
 from replica.api.errors import ReplicaIsNotInQuorum, TableWasNotDropped
+from replica.api.rows import InsertBlock, Scan
 from tests.support.cluster import keys_of
 
 SEQUENTIAL = InsertOptions(insert_quorum="2", insert_quorum_parallel=False)
@@ -54,10 +55,10 @@ async def test_a_sequential_read_does_not_miss_an_acknowledged_insert(cluster):
     await cluster.stop_action("r3", Action.FETCHES)
     await let_r3_lag(cluster)
     assert (
-        await cluster.server("r1").insert("default", "t", SEQUENTIAL, 0, block_of(1))
+        await cluster.server("r1").insert(InsertBlock("default", "t", SEQUENTIAL, 0, block_of(1)))
     ).status is InsertStatus.STORED
     with pytest.raises(ReplicaIsNotInQuorum):
-        await cluster.server("r3").scan("default", "t", sequential_consistency=True)
+        await cluster.server("r3").scan(Scan("default", "t", sequential_consistency=True))
 
 
 async def test_truncate_includes_a_new_partition(cluster):
@@ -71,10 +72,10 @@ async def test_truncate_includes_a_new_partition(cluster):
 async def test_dropped_rows_are_not_taken_for_duplicates(cluster):
     await start(cluster)
     insert = ("default", "t", InsertOptions(async_insert=True), 0, rows_of([0]))
-    await cluster.server("r3").insert(*insert)
+    await cluster.server("r3").insert(InsertBlock(*insert))
     await let_r3_lag(cluster)
     await cluster.server("r1").execute(DropPartition("default", "t"))
-    assert (await cluster.server("r3").insert(*insert)).status is InsertStatus.STORED
+    assert (await cluster.server("r3").insert(InsertBlock(*insert))).status is InsertStatus.STORED
 
 
 async def test_a_replica_that_just_came_back_is_not_dropped(cluster):
@@ -95,5 +96,5 @@ async def test_a_majority_counts_a_replica_that_just_joined(cluster):
     await cluster.stop_action("r1", Action.FETCHES)
     options = InsertOptions(insert_quorum="auto", insert_quorum_timeout=1000)
     assert (
-        await cluster.server("r3").insert("default", "t", options, 0, rows_of([0]))
+        await cluster.server("r3").insert(InsertBlock("default", "t", options, 0, rows_of([0])))
     ).status is InsertStatus.UNKNOWN

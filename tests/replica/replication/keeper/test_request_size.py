@@ -20,6 +20,7 @@ from replica.api.commands import (
     SwitchAction,
 )
 from replica.api.errors import KeeperException, TooManyParts
+from replica.api.rows import InsertBlock
 from replica.dedup.hashes import HashKind
 from replica.dedup.tokens import SourceToken
 from replica.protocol.part_name import PartName
@@ -39,7 +40,7 @@ async def start(cluster, *names):
 
 async def insert_singly(cluster, keys, table="t"):
     for key in keys:
-        await cluster.server("r1").insert("default", table, InsertOptions(), 0, rows_of([key]))
+        await cluster.server("r1").insert(InsertBlock("default", table, InsertOptions(), 0, rows_of([key])))
 
 
 async def insert_batch(cluster, name="r1", keys=KEYS, **options):
@@ -133,7 +134,7 @@ async def test_catching_up_cloning_repairing_and_dropping_many_parts(cluster):
 async def test_truncate_of_many_partitions(cluster):
     await cluster.start("r1")
     await cluster.execute("r1", replace(DEFINITION, partition_by="k"))
-    await cluster.server("r1").insert("default", "t", InsertOptions(), 0, rows_of(KEYS))
+    await cluster.server("r1").insert(InsertBlock("default", "t", InsertOptions(), 0, rows_of(KEYS)))
     cluster.world.service.max_request_bytes = LIMIT
     await cluster.server("r1").execute(DropPartition("default", "t"))
     await assert_can_insert_again(cluster, "r1")

@@ -20,6 +20,7 @@ from replica.api.errors import (
     UnexpectedNodeInZooKeeper,
     UnknownFormatVersion,
 )
+from replica.api.rows import Scan
 from replica.definition.metadata.settings import MergeTreeSettings
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
@@ -136,7 +137,7 @@ async def test_a_running_replica_tells_it_takes_inserts_and_goes_on_by_itself(cl
     await r1.insert(rows(2))
     assert await r1.count() == 1
     assert not state.is_readonly
-    (row,) = (await r1.server.scan("system", "replicas")).to_pylist()
+    (row,) = (await r1.server.scan(Scan("system", "replicas"))).to_pylist()
     assert "format version: 99" in row["last_queue_update_exception"]
     assert "upgrade it" in row["last_queue_update_exception"]
     assert (row["log_pointer"], row["queue_size"]) == (0, 0)
@@ -167,7 +168,7 @@ async def test_with_an_unreadable_entry_at_its_start_the_table_is_readable_and_s
     r1 = await cluster.start("r1")
     await eventually(lambda: bad in r1.table().state.readonly_reason)
     assert await r1.count() == 1
-    (row,) = (await r1.server.scan("system", "replicas")).to_pylist()
+    (row,) = (await r1.server.scan(Scan("system", "replicas"))).to_pylist()
     assert row["is_readonly"] == 1
     assert bad in row["zookeeper_exception"]
     await session.delete(bad)

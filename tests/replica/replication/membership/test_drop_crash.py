@@ -10,6 +10,7 @@ import pytest
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.world.gate import context_of
 from replica.api.commands import DropTable
+from replica.api.rows import Scan
 from tests.support.cluster import Cluster, play
 
 NAMES = ["r1", "r2"]
@@ -46,7 +47,7 @@ async def _history(last: bool, cluster: Cluster) -> list[str]:
     await cluster.execute("r1", DEFINITION)
     await cluster.insert("r1", 7)
     keys = 4 if last else 16
-    while (await world.life("r1").server.scan("default", "t")).num_rows != keys:
+    while (await world.life("r1").server.scan(Scan("default", "t"))).num_rows != keys:
         await asyncio.sleep(1)
     return seen
 

@@ -10,6 +10,7 @@ import pytest
 from coordinator.api import Session
 from replica.api.commands import Action, OptimizeTable, RestartReplica, RestoreReplica
 from replica.api.errors import BadArguments, KeeperException, TableIsReadOnly
+from replica.api.rows import Scan
 from replica.replication.membership.restoration import put_parts_aside
 from tests.support.cluster import ROOT, Cluster, Replica, eventually, let_run, rows
 
@@ -40,7 +41,7 @@ async def two_with_parts(cluster: Cluster, *blocks: tuple[int, ...]) -> tuple[Re
 async def told_gone(replica: Replica) -> str:
     """Wait until the replica has found out which znodes are missing, and return its reason for being read-only."""
     await eventually(lambda: "SYSTEM RESTORE REPLICA" in replica.table().state.readonly_reason)
-    (row,) = (await replica.server.scan("system", "replicas")).to_pylist()
+    (row,) = (await replica.server.scan(Scan("system", "replicas"))).to_pylist()
     assert (row["is_readonly"], row["is_session_expired"]) == (1, 0)
     return str(row["zookeeper_exception"])
 
@@ -74,7 +75,7 @@ async def test_an_empty_tree_is_told_from_a_lost_session(cluster: Cluster) -> No
     assert await r1.count() == 2  # what is here can still be read
     cluster.loses = lambda label: True
     await eventually(lambda: r1.server.table("default", "t").state.server.sessions.current is None)
-    (row,) = (await r1.server.scan("system", "replicas")).to_pylist()
+    (row,) = (await r1.server.scan(Scan("system", "replicas"))).to_pylist()
     assert row["is_session_expired"] == 1
 
 
@@ -142,7 +143,7 @@ async def test_merged_parts_come_back_once(cluster: Cluster) -> None:
     await wipe(session, ROOT)
     await told_gone(r1)
     await r1.server.execute(RESTORE)
-    assert sorted((await r1.server.scan("default", "t"))["k"].to_pylist()) == [2, 4, 6]
+    assert sorted((await r1.server.scan(Scan("default", "t")))["k"].to_pylist()) == [2, 4, 6]
     assert [name.partition("_")[0] for name in detached(cluster, "r1")] == ["ignored", "ignored"]
 
 

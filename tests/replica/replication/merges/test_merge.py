@@ -11,6 +11,7 @@ import pytest
 from coordinator.api import Create, Set
 from replica.api.commands import OptimizeTable
 from replica.api.errors import BadArguments, NoSuchColumnInTable, TableIsReadOnly, ThereIsNoColumn
+from replica.api.rows import Scan
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.replication.log.log_puller import LogPuller
@@ -57,7 +58,7 @@ async def test_optimize_final_makes_one_sorted_part_on_every_replica(cluster: Cl
     r2 = cluster.replicas["r2"]
     await eventually(lambda: [str(part.name) for part in r2.table().state.store.active_parts()] == ["all_0_2_1"])
     for replica in (r1, r2):
-        assert (await replica.server.scan("default", "t"))["k"].to_pylist() == [1, 2, 3]
+        assert (await replica.server.scan(Scan("default", "t")))["k"].to_pylist() == [1, 2, 3]
     session = await cluster.session()
     headers = [(await session.get(f"{ROOT}/replicas/{name}/parts/all_0_2_1"))[0] for name in ("r1", "r2")]
     assert headers[0] == headers[1]
@@ -188,7 +189,7 @@ async def test_a_merge_with_other_content_than_registered_is_fetched_instead(clu
         await eventually(lambda: [str(part.name) for part in store.active_parts()] == ["all_0_2_1"])
     finally:
         current_rows.read_part = read
-    a, b = [await replica.server.scan("default", "t") for replica in (r1, r2)]
+    a, b = [await replica.server.scan(Scan("default", "t")) for replica in (r1, r2)]
     assert a.equals(b)
 
 
@@ -201,7 +202,7 @@ async def test_deduplicate_by_columns(cluster: Cluster) -> None:
     await optimize(r1, final=True, deduplicate=True)
     assert await r1.count() == 2, "the rows differ"
     await optimize(r1, final=True, deduplicate=True, deduplicate_by=("k",))
-    assert (await r1.server.scan("default", "t")).to_pylist() == [{"k": 1, "v": b"a"}]
+    assert (await r1.server.scan(Scan("default", "t"))).to_pylist() == [{"k": 1, "v": b"a"}]
     entry = (await log_entries(cluster))[-1]
     assert entry.deduplicate_by_columns == ("k",)
     with pytest.raises(NoSuchColumnInTable):
@@ -352,7 +353,7 @@ async def test_an_old_large_merge_that_somebody_has_done_is_fetched(cluster: Clu
 
 
 async def events_of(replica: Replica, part: str) -> list[str]:
-    log = await replica.server.scan("system", "part_log")
+    log = await replica.server.scan(Scan("system", "part_log"))
     return [row["event_type"] for row in log.to_pylist() if row["part_name"] == part]
 
 

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from replica.api.rows import Scan
 from replica.storage.parts import merged_part
 from replica.storage.parts.current_rows import read_as_current
 
@@ -18,7 +19,7 @@ async def masked_table(cluster, engine="ReplicatedMergeTree ORDER BY k"):
 
 
 async def scanned(cluster, columns=("k", "v", "_row_exists"), table="t", replica="r1", **options):
-    rows = await cluster.server(replica).scan("default", table, list(columns), **options)
+    rows = await cluster.server(replica).scan(Scan("default", table, list(columns), **options))
     return [tuple(row.values()) for row in rows.to_pylist()]
 
 
@@ -32,7 +33,7 @@ async def test_masked_rows_stay_in_the_part_until_it_is_merged(cluster, engine):
     assert await cluster.sql("SELECT total_rows FROM system.tables WHERE name = 't'") == [(4,)]
     assert await scanned(cluster, ["k", "_part_offset"]) == [(2, 2), (3, 3)]
     assert await scanned(cluster, ["_row_exists"]) == [(0,), (0,), (1,), (1,)]
-    assert (await cluster.server("r1").scan("default", "t", [])).num_rows == 2
+    assert (await cluster.server("r1").scan(Scan("default", "t", []))).num_rows == 2
     await cluster.sql("OPTIMIZE TABLE t FINAL")
     assert await cluster.sql(PARTS.format("t")) == [(2, 0)]
     assert await scanned(cluster, ["k", "_part_offset", "_row_exists"]) == [(2, 0, 1), (3, 1, 1)]

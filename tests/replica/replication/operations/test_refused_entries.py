@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from replica.api.rows import Scan
 from replica.protocol.log_entry import EntryType, LogEntry
 from tests.support.cluster import ROOT, Cluster, eventually, rows
 
@@ -36,7 +37,7 @@ async def test_it_is_kept_refused_by_name_and_holds_nobody(cluster: Cluster, kin
     await session.create(f"{ROOT}/log/log-", text.encode(), sequential=True)
     state = r2.table().state
     await eventually(lambda: len(state.queue) == 1 and next(iter(state.queue)).last_exception != "")
-    (row,) = (await r2.server.scan("system", "replication_queue")).to_pylist()
+    (row,) = (await r2.server.scan(Scan("system", "replication_queue"))).to_pylist()
     assert row["last_exception"].startswith(REFUSALS[kind])
     assert (row["type"], row["node_name"], row["num_tries"] >= 1) == (kind, "queue-0000000000", True)
     assert (await session.get(f"{ROOT}/replicas/r2/queue/queue-0000000000"))[0] == text.encode()

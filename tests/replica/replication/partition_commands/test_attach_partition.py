@@ -18,6 +18,7 @@ from replica.api.commands import (
     SwitchAction,
 )
 from replica.api.errors import BadDataPartName, IncorrectFileName, KeeperException, SupportIsDisabled
+from replica.api.rows import Scan
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.znodes import TableZnodes
 from replica.storage.parts.detached import DetachedName
@@ -48,7 +49,7 @@ async def have_parts(cluster: Cluster, count: int) -> None:
 
 
 async def detached(replica: Replica) -> list[str]:
-    return (await replica.server.scan("system", "detached_parts"))["name"].to_pylist()
+    return (await replica.server.scan(Scan("system", "detached_parts")))["name"].to_pylist()
 
 
 async def last_entries(cluster: Cluster, count: int) -> list[LogEntry]:
@@ -62,12 +63,14 @@ async def test_parts_come_back_under_new_numbers_and_nobody_downloads_them(clust
     r1 = await filled(cluster, "r1", "r2")
     r2 = cluster.replicas["r2"]
     await r1.server.execute(DETACH)
-    before = (await r2.server.scan("system", "part_log"))["event_type"].to_pylist().count("DownloadPart")
+    before = (await r2.server.scan(Scan("system", "part_log")))["event_type"].to_pylist().count("DownloadPart")
     await r1.server.execute(ATTACH)
     await have_parts(cluster, 3)
     assert await r2.active_parts() == ["0_4_4_0", "0_5_5_0", "0_6_6_0"]
-    assert sorted((await r2.server.scan("default", "t"))["k"].to_pylist()) == [0, 2, 4]
-    assert (await r2.server.scan("system", "part_log"))["event_type"].to_pylist().count("DownloadPart") == before
+    assert sorted((await r2.server.scan(Scan("default", "t")))["k"].to_pylist()) == [0, 2, 4]
+    assert (await r2.server.scan(Scan("system", "part_log")))["event_type"].to_pylist().count(
+        "DownloadPart"
+    ) == before
     assert [await detached(r1), await detached(r2)] == [[], []]
     entries = await last_entries(cluster, 3)
     assert [entry.type for entry in entries] == [EntryType.ATTACH_PART] * 3
@@ -148,7 +151,7 @@ async def test_names_in_the_table_and_what_can_be_removed(cluster: Cluster) -> N
     folder = cluster.folder / "r1/data/default/t/detached"
     (folder / "0_2_2_0").rename(folder / "broken-on-start_0_2_2_0_try1")
     (folder / "something").mkdir()
-    found = (await r1.server.scan("system", "detached_parts")).to_pylist()
+    found = (await r1.server.scan(Scan("system", "detached_parts"))).to_pylist()
     shown = [(row["name"], row["partition_id"], row["reason"], row["min_block_number"]) for row in found]
     assert shown == [
         ("0_0_0_0", "0", "", 0),

@@ -17,6 +17,7 @@ from replica.api.errors import (
     PartIsTemporarilyLocked,
     Unfinished,
 )
+from replica.api.rows import Scan
 from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
@@ -266,7 +267,9 @@ async def test_a_merge_in_the_range_is_given_up(cluster: Cluster) -> None:
     optimizing.cancel()
     assert "0" not in {part.name.partition_id for part in state.store.active_parts()}
     merges = [
-        row for row in (await r1.server.scan("system", "part_log")).to_pylist() if row["event_type"] == "MergeParts"
+        row
+        for row in (await r1.server.scan(Scan("system", "part_log"))).to_pylist()
+        if row["event_type"] == "MergeParts"
     ]
     assert "Cancelled merging parts" in merges[0]["exception"]
 

@@ -20,6 +20,7 @@ from replica.api.commands import (
     SwitchAction,
 )
 from replica.api.errors import CannotForgetPartition, ClickHouseError
+from replica.api.rows import InsertBlock, Scan
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import TableZnodes
@@ -43,12 +44,12 @@ async def started(cluster: Cluster, *names: str, merges: bool = False, **changes
 
 
 async def insert(replica: Replica, table: str, *keys: int) -> None:
-    outcome = await replica.server.insert("default", table, InsertOptions(), 0, rows(*keys))
+    outcome = await replica.server.insert(InsertBlock("default", table, InsertOptions(), 0, rows(*keys)))
     assert outcome.status is InsertStatus.STORED
 
 
 async def keys(replica: Replica) -> list[int]:
-    return sorted((await replica.server.scan("default", "t"))["k"].to_pylist())
+    return sorted((await replica.server.scan(Scan("default", "t")))["k"].to_pylist())
 
 
 async def registered(cluster: Cluster) -> list[list[str]]:

@@ -8,6 +8,7 @@ from clickhouse_sim.simulation.model.client_history import rows_of
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from replica.api.commands import AttachPartition, DropPartition, Engine, InsertOptions, OptimizeTable
 from replica.api.errors import BadDataPartName
+from replica.api.rows import InsertBlock
 
 
 async def test_attach_partition_refuses_them_and_attach_part_recovers_all_rows(cluster):
@@ -15,7 +16,7 @@ async def test_attach_partition_refuses_them_and_attach_part_recovers_all_rows(c
     await cluster.execute("r1", replace(DEFINITION, engine=Engine.MERGE_TREE))
     for keys in ([0, 2], [1, 4, 6]):
         for key in keys:
-            await cluster.server("r1").insert("default", "t", InsertOptions(), 0, rows_of([key]))
+            await cluster.server("r1").insert(InsertBlock("default", "t", InsertOptions(), 0, rows_of([key])))
         await cluster.execute("r1", OptimizeTable("default", "t", partition="0", final=True))
         await cluster.execute("r1", DropPartition("default", "t", "0", detach=True))
         await cluster.world.stop("r1")

@@ -18,6 +18,7 @@ from replica.api.commands import (
     SwitchAction,
 )
 from replica.api.errors import BadArguments, CannotAssignAlter, IncompatibleColumns, UnknownTable
+from replica.api.rows import InsertBlock, Scan
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
@@ -61,12 +62,12 @@ async def filled(cluster: Cluster, *names: str) -> Replica:
 
 
 async def insert_into_source(replica: Replica, key: int) -> None:
-    outcome = await replica.server.insert("default", "s", InsertOptions(), 0, rows(key))
+    outcome = await replica.server.insert(InsertBlock("default", "s", InsertOptions(), 0, rows(key)))
     assert outcome.status is InsertStatus.STORED
 
 
 async def keys(replica: Replica, table: str = "t") -> list[int]:
-    return sorted((await replica.server.scan("default", table))["k"].to_pylist())
+    return sorted((await replica.server.scan(Scan("default", table)))["k"].to_pylist())
 
 
 async def keys_everywhere(cluster: Cluster, table: str = "t") -> list[list[int]]:
@@ -82,7 +83,7 @@ async def log(cluster: Cluster) -> list[LogEntry]:
 
 async def downloads(replica: Replica) -> int:
     """Of table t: what goes into table s may still be on its way."""
-    events = (await replica.server.scan("system", "part_log")).to_pylist()
+    events = (await replica.server.scan(Scan("system", "part_log"))).to_pylist()
     return sum((event["table"], event["event_type"]) == ("t", "DownloadPart") for event in events)
 
 

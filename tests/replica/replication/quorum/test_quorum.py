@@ -26,6 +26,7 @@ from replica.api.errors import (
     TooFewLiveReplicas,
     UnsatisfiedQuorumForPreviousWrite,
 )
+from replica.api.rows import Scan
 from replica.protocol.part_name import PartName
 from replica.replication.operations.fetch_again import fetch_again
 from replica.replication.quorum.failure import give_up_quorum
@@ -127,7 +128,7 @@ async def test_a_late_quorum_and_the_same_block_again(cluster: Cluster) -> None:
         await sequential(r1, 2)
     assert only(await r1.insert(rows(3))) == (InsertStatus.STORED, "all_1_1_0")
     assert await r1.count() == 2
-    settled = await r1.server.scan("default", "t", sequential_consistency=True)
+    settled = await r1.server.scan(Scan("default", "t", sequential_consistency=True))
     assert settled.num_rows == 0
     await fetches(r2, stop=False)
     await cluster.settled()
@@ -284,8 +285,8 @@ async def test_readers_of_a_replica_that_lacks_the_part(cluster: Cluster) -> Non
     await fetches(r3, stop=True)
     assert only(await sequential(r1, 1))[0] is InsertStatus.STORED
     with pytest.raises(ReplicaIsNotInQuorum, match="all_0_0_0"):
-        await r3.server.scan("default", "t", sequential_consistency=True)
-    assert (await r1.server.scan("default", "t", sequential_consistency=True)).num_rows == 1
+        await r3.server.scan(Scan("default", "t", sequential_consistency=True))
+    assert (await r1.server.scan(Scan("default", "t", sequential_consistency=True))).num_rows == 1
     assert await r3.count() == 0
 
 
@@ -294,7 +295,7 @@ async def test_readers_of_a_replica_that_has_the_last_part_and_lacks_one_before(
     await fetches(r3, stop=True)
     await sequential(r1, 1)
     assert only(await sequential(r3, 2)) == (InsertStatus.STORED, "all_1_1_0")
-    read = await r3.server.scan("default", "t", sequential_consistency=True)
+    read = await r3.server.scan(Scan("default", "t", sequential_consistency=True))
     assert read.column("k").to_pylist() == [2], "as in ClickHouse, an acknowledged row is missing"
 
 

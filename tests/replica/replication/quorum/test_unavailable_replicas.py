@@ -10,6 +10,7 @@ import pytest
 
 from replica.api.commands import Action, BlockOutcome, DropPartition, InsertStatus, SwitchAction
 from replica.api.errors import TooFewLiveReplicas, UnsatisfiedQuorumForPreviousWrite
+from replica.api.rows import Scan
 from replica.replication.insert.retries import KeeperRetries
 from replica.replication.quorum import insert_quorum
 from tests.support.cluster import IMPATIENT, ROOT, Cluster, Replica, eventually, let_run, rows
@@ -64,7 +65,7 @@ async def until_known(replica: Replica, *keys: int, **options: object) -> BlockO
 
 
 async def keys_of(replica: Replica) -> Counter[int]:
-    return Counter((await replica.server.scan("default", "t")).column("k").to_pylist())
+    return Counter((await replica.server.scan(Scan("default", "t"))).column("k").to_pylist())
 
 
 # --- 23: a second insert while the first waits ---------------------------------------------------------------

@@ -14,6 +14,7 @@ import pytest
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.network import HEALTHY, NetworkConditions
 from replica.api.commands import Action, InsertOptions, OptimizeTable, SwitchAction, SyncMode, SyncReplica
+from replica.api.rows import InsertBlock, Scan
 from replica.definition.metadata.settings import ServerSettings
 from replica.replication.log import executor
 from replica.replication.scheduling.queue import QueuedEntry
@@ -46,13 +47,13 @@ class Pair:
 
     async def insert(self, name: str, *keys: int) -> None:
         for key in keys:
-            await self.server(name).insert("default", "t", InsertOptions(), 0, rows(key))
+            await self.server(name).insert(InsertBlock("default", "t", InsertOptions(), 0, rows(key)))
 
     async def stop(self, name: str, action: Action, *, stop: bool = True) -> None:
         await self.server(name).execute(SwitchAction(action, stop, "default", "t"))
 
     async def queue(self, name: str = "r2") -> list[dict[str, Any]]:
-        return (await self.server(name).scan("system", "replication_queue")).to_pylist()
+        return (await self.server(name).scan(Scan("system", "replication_queue"))).to_pylist()
 
     def parts(self, name: str = "r2") -> list[str]:
         return [str(part.name) for part in self.state(name).store.active_parts()]
@@ -301,7 +302,7 @@ async def test_a_fetch_from_a_frozen_source_ends_and_gives_its_slot_back(tmp_pat
         await r1.insert(rows(2))
         await eventually(lambda: r2.table().state.store.active_parts() != [])
         assert await r2.active_parts() == ["all_1_1_0"], "the slot was free for the next one"
-        queue = (await r2.server.scan("system", "replication_queue")).to_pylist()
+        queue = (await r2.server.scan(Scan("system", "replication_queue"))).to_pylist()
         (row,) = [each for each in queue if each["new_part_name"] == "all_0_0_0"]
         assert row["num_tries"] >= 1
         assert "all_0_0_0" in row["last_exception"]

@@ -38,6 +38,7 @@ from replica.api.commands import (
     to_json,
 )
 from replica.api.errors import BadArguments, ClickHouseError, DeduplicationIsNotPossible, TooManyParts
+from replica.api.rows import InsertBlock, Scan
 from replica.dedup.tokens import SourceToken
 from replica.server.engines.merge_tree import PlainTable
 from tests.support.cluster import Cluster, Replica, definition, eventually, let_run, rows
@@ -70,7 +71,9 @@ class Plain:
         return await self.replica.server.execute(command)
 
     async def insert(self, *keys: int, number: int = 0, **options: object) -> BlockOutcome:
-        return await self.replica.server.insert("default", "t", InsertOptions(**options), number, rows(*keys))  # type: ignore[arg-type]
+        return await self.replica.server.insert(
+            InsertBlock("default", "t", InsertOptions(**options), number, rows(*keys))
+        )  # type: ignore[arg-type]
 
     async def insert_one(self, *keys: int, **options: object) -> PartOutcome:
         (part,) = (await self.insert(*keys, **options)).parts
@@ -81,10 +84,10 @@ class Plain:
         self.replica = await self.cluster.start("r1")
 
     async def keys(self) -> list[int]:
-        return sorted((await self.replica.server.scan("default", "t", ["k"]))["k"].to_pylist())
+        return sorted((await self.replica.server.scan(Scan("default", "t", ["k"])))["k"].to_pylist())
 
     async def rows_of(self, system_table: str) -> list[dict[str, Any]]:
-        rows = (await self.replica.server.scan("system", system_table)).to_pylist()
+        rows = (await self.replica.server.scan(Scan("system", system_table))).to_pylist()
         return [row for row in rows if row.get("database") != "system"]
 
     def active(self) -> list[str]:
@@ -289,7 +292,7 @@ async def test_of_a_block_of_several_inserts_only_the_known_ones_are_left_out(t:
 async def test_a_bad_block_is_refused_whole_and_too_many_parts_too(t: Plain) -> None:
     await t.create(settings={"parts_to_throw_insert": "1"})
     with pytest.raises(ClickHouseError):
-        await t.replica.server.insert("default", "t", InsertOptions(), 0, pa.table({"nonsense": [1]}))
+        await t.replica.server.insert(InsertBlock("default", "t", InsertOptions(), 0, pa.table({"nonsense": [1]})))
     await t.insert(1)
     with pytest.raises(TooManyParts):
         await t.insert(2)
@@ -497,7 +500,7 @@ async def test_both_kinds_of_tables_live_side_by_side(t: Plain) -> None:
     await t.execute(definition(table="u"))
     await eventually(lambda: not t.replica.table("u").state.is_readonly)
     for name in ("t", "u"):
-        outcome = await t.replica.server.insert("default", name, InsertOptions(), 0, rows(1))
+        outcome = await t.replica.server.insert(InsertBlock("default", name, InsertOptions(), 0, rows(1)))
         assert outcome.status is InsertStatus.STORED
     ids = [row["deduplication_block_ids"] for row in await t.rows_of("part_log")]
     assert ids[0] == ids[1], "the id does not depend on the table"

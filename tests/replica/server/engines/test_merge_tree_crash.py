@@ -14,6 +14,7 @@ from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
 from replica.api.commands import Engine, InsertOptions, InsertStatus
+from replica.api.rows import InsertBlock, Scan
 from replica.server.service.server import Server, ServerConfig
 from replica.storage.runtime.environment import Environment
 
@@ -71,7 +72,9 @@ class _Play:
 
     async def _try(self, number: int, lose_power: bool) -> bool:
         """Whether the block is acknowledged; if not, the server is dead."""
-        inserting = asyncio.create_task(self._server.insert("default", "t", InsertOptions(), 0, block_of(number)))
+        inserting = asyncio.create_task(
+            self._server.insert(InsertBlock("default", "t", InsertOptions(), 0, block_of(number)))
+        )
         if self._tape.choose("dies in the insert", (True, False)):
             await asyncio.wait([inserting], timeout=self._tape.choose("moment of the crash", range(80)) / 1000)
             if not inserting.done():
@@ -88,12 +91,12 @@ class _Play:
     async def _check_known(self, number: int) -> None:
         """A block that was acknowledged is a duplicate while it is in the window, whatever died meanwhile."""
         for earlier in range(max(0, number - WINDOW + 1), number + 1):
-            outcome = await self._server.insert("default", "t", InsertOptions(), 0, block_of(earlier))
+            outcome = await self._server.insert(InsertBlock("default", "t", InsertOptions(), 0, block_of(earlier)))
             assert outcome.status is InsertStatus.DUPLICATE, earlier
 
     async def _check_rows(self, blocks: int) -> None:
         """Every block is there; a try that broke off may have left a part whose id was not written yet."""
-        keys = Counter((await self._server.scan("default", "t", ["k"]))["k"].to_pylist())
+        keys = Counter((await self._server.scan(Scan("default", "t", ["k"])))["k"].to_pylist())
         assert set(keys) == set(range(blocks * ROWS_PER_BLOCK))
         for key, times in keys.items():
             number = key // ROWS_PER_BLOCK

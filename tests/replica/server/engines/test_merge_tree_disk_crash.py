@@ -19,6 +19,7 @@ from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
 from replica.api.commands import AttachPartition, DropPartition, Engine, InsertOptions, InsertStatus
+from replica.api.rows import InsertBlock, Scan
 from replica.dedup.local_log import records_of
 from replica.server.service.server import Server, ServerConfig
 from replica.storage.runtime.environment import Environment
@@ -91,7 +92,9 @@ class _Story:
         answered: list[InsertStatus] = []
 
         async def insert() -> None:
-            answered.append((await self._server.insert("default", "t", InsertOptions(), 0, block_of(number))).status)
+            answered.append(
+                (await self._server.insert(InsertBlock("default", "t", InsertOptions(), 0, block_of(number)))).status
+            )
 
         tries = await self._step(f"insert {number}", insert)
         assert answered[-1] in (InsertStatus.STORED, InsertStatus.DUPLICATE)
@@ -117,7 +120,7 @@ class _Story:
         return 1
 
     async def _check(self) -> None:
-        keys = (await self._server.scan("default", "t", ["k"]))["k"].to_pylist()
+        keys = (await self._server.scan(Scan("default", "t", ["k"])))["k"].to_pylist()
         for key in range(10 * ROWS_PER_BLOCK):
             number, times = key // ROWS_PER_BLOCK, keys.count(key)
             assert self._at_least.get(number, 0) <= times <= self._at_most.get(number, 0), (number, times)

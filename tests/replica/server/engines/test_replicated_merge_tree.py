@@ -17,6 +17,7 @@ from replica.api.errors import (
     UnknownDatabase,
     UnknownTable,
 )
+from replica.api.rows import Scan
 from tests.support.cluster import ROOT, Cluster, definition, eventually, rows
 from tests.support.paths import DATA
 from tests.support.real_time_cluster import ANYWHERE, LOCAL
@@ -178,11 +179,11 @@ async def test_what_is_not_there_is_refused_by_name(cluster: Cluster) -> None:
     r1 = await cluster.start("r1")
     await cluster.create_table()
     with pytest.raises(UnknownTable, match="'t'"):
-        await r1.server.scan("default", "tt")
+        await r1.server.scan(Scan("default", "tt"))
     with pytest.raises(NoSuchColumnInTable):
-        await r1.server.scan("default", "t", ["w"])
+        await r1.server.scan(Scan("default", "t", ["w"]))
     with pytest.raises(UnknownTable, match="replicas"):
-        await r1.server.scan("system", "replica")
+        await r1.server.scan(Scan("system", "replica"))
     described = await r1.server.execute(DescribeTable("default", "t"))
     assert [(row["name"], row["type"]) for row in described] == [("k", "UInt64"), ("v", "String")]
 

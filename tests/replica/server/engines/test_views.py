@@ -33,6 +33,7 @@ from replica.api.errors import (
     UnknownIdentifier,
     UnknownTable,
 )
+from replica.api.rows import InsertBlock, Scan
 from replica.dedup.tokens import SourceToken
 from replica.hashing.siphash import siphash128
 from tests.support.cluster import Cluster, Replica, definition, eventually, rows
@@ -63,11 +64,11 @@ async def one(cluster: Cluster, *names: str, **changes: object) -> Replica:
 
 
 async def insert(replica: Replica, block: pa.Table, table: str = "t", **options: object) -> BlockOutcome:
-    return await replica.server.insert("default", table, InsertOptions(**options), 0, block)  # type: ignore[arg-type]
+    return await replica.server.insert(InsertBlock("default", table, InsertOptions(**options), 0, block))  # type: ignore[arg-type]
 
 
 async def keys(replica: Replica, table: str) -> list[int]:
-    return sorted((await replica.server.scan("default", table)).column("k").to_pylist())
+    return sorted((await replica.server.scan(Scan("default", table))).column("k").to_pylist())
 
 
 def ids(outcome: BlockOutcome) -> list[str]:
@@ -281,7 +282,7 @@ async def test_an_insert_is_refused_whole_while_a_target_is_missing(cluster: Clu
     with pytest.raises(UnknownTable, match=r"Target table default\.big of view default\.mv"):
         await insert(r1, rows(1))
     with pytest.raises(UnknownTable):
-        await r1.server.scan("default", "mv")
+        await r1.server.scan(Scan("default", "mv"))
     assert await keys(r1, "t") == []
     await run(r1, "CREATE TABLE big ENGINE = Alias(last)")
     with pytest.raises(
@@ -358,7 +359,7 @@ async def test_definitions_outlive_a_restart_and_can_be_looked_at(cluster: Clust
         "CREATE TABLE default.al\n(\n    `k` UInt64,\n    `v` String\n)\nENGINE = Alias('default.big')"
     )
     assert [row["name"] for row in await r1.server.execute(DescribeTable("default", "mv"))] == ["k"]
-    listed = (await r1.server.scan("system", "tables")).to_pylist()
+    listed = (await r1.server.scan(Scan("system", "tables"))).to_pylist()
     tables = {row["name"]: row for row in listed if row["database"] != "system"}
     assert [(name, row["engine"], row["as_select"]) for name, row in tables.items()] == [
         ("al", "Alias", ""),

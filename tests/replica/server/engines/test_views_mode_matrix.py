@@ -11,6 +11,7 @@ import pytest
 
 from clickhouse_sim.sql.statements.parse import parse_statements
 from replica.api.commands import CreateTable, DeduplicateInsert, Engine, InsertOptions
+from replica.api.rows import InsertBlock, Scan
 from tests.support.cluster import Cluster, definition, rows
 
 Cell = tuple[DeduplicateInsert, bool, bool, int, int]
@@ -51,8 +52,8 @@ async def test_every_cell_of_the_matrix(cluster: Cluster, is_async: bool) -> Non
             async_insert_busy_timeout_max_ms=1,
         )
         for _ in range(2):
-            await server.insert("default", t, options, 0, rows(1))
-        found = [(await server.scan("default", each)).num_rows for each in (t, big)]
+            await server.insert(InsertBlock("default", t, options, 0, rows(1)))
+        found = [(await server.scan(Scan("default", each))).num_rows for each in (t, big)]
         assert tuple(found) == in_both(cell), cell
 
 

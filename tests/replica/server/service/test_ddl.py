@@ -22,6 +22,7 @@ from replica.api.commands import (
     RenameTable,
 )
 from replica.api.errors import NotImplementedInModel, ReplicaAlreadyExists, TooDeepRecursion
+from replica.api.rows import InsertBlock, Scan
 from replica.server.service.catalog import Catalog
 from tests.support.cluster import play, rows
 from tests.support.sql_session import SqlSession
@@ -32,10 +33,10 @@ VIEW = CreateView("default", "v", "", "", "default", "t", "SELECT k FROM t", inn
 
 async def state(cluster):
     server = cluster.server("r1")
-    tables = await server.scan("system", "tables", ["database", "name", "engine", "comment", "total_rows"])
+    tables = await server.scan(Scan("system", "tables", ["database", "name", "engine", "comment", "total_rows"]))
     # The names of inner tables contain a UUID, which depends on the seed.
     listed = [{**row, "name": row["name"][:9]} for row in tables.to_pylist() if row["database"] != "system"]
-    databases = await server.scan("system", "databases", ["name"])
+    databases = await server.scan(Scan("system", "databases", ["name"]))
     return listed, databases.to_pylist(), await (await cluster.session()).exists(TABLE.log) is not None
 
 
@@ -163,7 +164,7 @@ async def test_targets_behind_null_drop_only_retries(cluster, version, is_async)
         f"SETTINGS insert_deduplication_version = '{version}' AS SELECT count() AS c FROM n"
     )
     for key in (1, 2, 1):
-        await server.insert("default", "n", InsertOptions(async_insert=is_async), 0, rows(key))
+        await server.insert(InsertBlock("default", "n", InsertOptions(async_insert=is_async), 0, rows(key)))
     assert await sql("SELECT sum(c) FROM counts") == "2\n"
 
 

@@ -26,6 +26,7 @@ from replica.api.commands import (
     SyncReplica,
 )
 from replica.api.errors import CorruptedData, LogicalError, TableAlreadyExists, TableIsReadOnly
+from replica.api.rows import InsertBlock, Scan
 from replica.replication.background import restart
 from replica.replication.log.log_puller import LogPuller
 from replica.server.engines import merge_tree, replicated_merge_tree
@@ -71,11 +72,11 @@ async def restarted(cluster: Cluster) -> None:
 
 
 async def insert(cluster: Cluster, table: str, number: int):
-    return await cluster.server("r1").insert("default", table, InsertOptions(), 0, block_of(number))
+    return await cluster.server("r1").insert(InsertBlock("default", table, InsertOptions(), 0, block_of(number)))
 
 
 async def rows(cluster: Cluster, table: str) -> list[dict]:
-    return (await cluster.server("r1").scan("system", table)).to_pylist()
+    return (await cluster.server("r1").scan(Scan("system", table))).to_pylist()
 
 
 async def assert_others_serve(cluster: Cluster) -> None:
@@ -322,7 +323,7 @@ def test_a_view_that_cannot_be_loaded_is_not_bypassed_and_keeps_its_table():
         await assert_read_only(cluster, "Gone", "v")
         image.write(path, old)
         await asyncio.sleep(61)
-        assert sorted((await cluster.server("r1").scan("default", "v"))["k"].to_pylist()) == keys_of(2)
+        assert sorted((await cluster.server("r1").scan(Scan("default", "v")))["k"].to_pylist()) == keys_of(2)
 
         image.write(path, b"{")  # now it is not even known to be a view
         with pytest.raises(CorruptedData, match=r"v\.json"):

@@ -11,7 +11,7 @@ import subprocess
 import sys
 import textwrap
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any, TypeVar
 
@@ -44,6 +44,7 @@ from replica.api.errors import (
     TypeMismatch,
     UnknownTable,
 )
+from replica.api.rows import InsertBlock, Scan
 from replica.server.service.flight_endpoint import Endpoint
 from replica.storage.transfer import flight_host
 from replica.storage.transfer.flight_errors import sent_as_flight_errors
@@ -80,10 +81,9 @@ class FakeServer:
             raise TableIsReadOnly("Table db.t is read-only. Wait for the coordination service.")
         return [{"name": "t", "engine": None, "rows": 2**63}, {"name": "é", "engine": "x", "rows": 0}]
 
-    async def insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome:
-        self.inserts.append((database, table, options, source_number))
+    async def insert(self, request: InsertBlock) -> BlockOutcome:
+        source_number, block = request.source_number, request.block
+        self.inserts.append((*request.name, request.options, source_number))
         if source_number == self.hangs_at:
             await asyncio.sleep(3600)
         if source_number in self.fails_at:
@@ -92,17 +92,10 @@ class FakeServer:
         part = PartOutcome("all", InsertStatus.STORED, block.num_rows, f"all_{source_number}_{source_number}_0")
         return BlockOutcome(source_number, block.num_rows, (part,))
 
-    async def scan(
-        self,
-        database: str,
-        table: str,
-        columns: list[str] | None,
-        paths: Sequence[str] = (),
-        *,
-        sequential_consistency: bool = False,
-    ) -> pa.Table:
-        self.paths = list(paths)
-        self.sequential_consistency = sequential_consistency
+    async def scan(self, request: Scan) -> pa.Table:
+        (database, table), columns = request.name, request.columns
+        self.paths = list(request.paths)
+        self.sequential_consistency = request.sequential_consistency
         if table == "slow":
             await asyncio.sleep(3600)
         if table != "t":
@@ -148,32 +141,29 @@ async def test_an_error_of_a_command_comes_out_as_itself(endpoint: Endpoint, ser
 
 async def test_a_scan_gives_the_rows_and_the_schema(endpoint: Endpoint, server: FakeServer) -> None:
     server.rows = pa.concat_tables([block_of(1, 2), block_of(3)])
-    rows = await asked(endpoint, lambda client: client.scan("db", "t"))
+    rows = await asked(endpoint, lambda client: client.scan(Scan("db", "t")))
     assert rows.schema == SCHEMA
     assert rows.equals(server.rows)
-    assert (await asked(endpoint, lambda client: client.scan("db", "t", ["s"]))).column_names == ["s"]
+    assert (await asked(endpoint, lambda client: client.scan(Scan("db", "t", ["s"])))).column_names == ["s"]
 
 
 async def test_a_scan_passes_the_paths_of_znodes_on(endpoint: Endpoint, server: FakeServer) -> None:
-    await asked(endpoint, lambda client: client.scan("db", "t", paths=["/a", "/{shard}"]))
+    await asked(endpoint, lambda client: client.scan(Scan("db", "t", paths=["/a", "/{shard}"])))
     assert server.paths == ["/a", "/{shard}"]
 
 
 async def test_a_scan_passes_its_setting_on(endpoint: Endpoint, server: FakeServer) -> None:
-    await asked(endpoint, lambda client: client.scan("db", "t", sequential_consistency=True))
+    await asked(endpoint, lambda client: client.scan(Scan("db", "t", sequential_consistency=True)))
     assert server.sequential_consistency
-    await asked(endpoint, lambda client: client.scan("db", "t"))
+    await asked(endpoint, lambda client: client.scan(Scan("db", "t")))
     assert not server.sequential_consistency
 
 
 async def test_a_scan_with_bad_settings_is_refused(endpoint: Endpoint) -> None:
-    for settings in (
-        1,
-        ["select_sequential_consistency"],
-        {"select_sequential_consistency": 1},
-        {"max_threads": True},
-    ):
-        await assert_scan_refused(endpoint, settings=settings)
+    for value in (1, "true", None):
+        await assert_scan_refused(endpoint, sequential_consistency=value)
+    for value in (-1, "1"):
+        await assert_scan_refused(endpoint, enough_rows=value)
 
 
 async def test_a_scan_with_bad_paths_is_refused(endpoint: Endpoint) -> None:
@@ -195,14 +185,14 @@ async def assert_scan_refused(endpoint: Endpoint, **fields: Any) -> None:
 async def test_a_scan_of_nothing_still_has_a_schema(endpoint: Endpoint, server: FakeServer) -> None:
     for empty in (block_of(), SCHEMA.empty_table(), pa.Table.from_batches([], SCHEMA)):
         server.rows = empty
-        rows = await asked(endpoint, lambda client: client.scan("db", "t"))
+        rows = await asked(endpoint, lambda client: client.scan(Scan("db", "t")))
         assert rows.num_rows == 0
         assert rows.schema == SCHEMA
 
 
 async def test_an_error_of_a_scan_comes_out_as_itself(endpoint: Endpoint) -> None:
     with pytest.raises(UnknownTable, match=r"^Table db\.x does not exist$"):
-        await asked(endpoint, lambda client: client.scan("db", "x"))
+        await asked(endpoint, lambda client: client.scan(Scan("db", "x")))
 
 
 async def test_blocks_are_inserted_one_by_one(endpoint: Endpoint, server: FakeServer) -> None:
@@ -319,7 +309,7 @@ async def test_nobody_there_is_a_network_error_that_says_where() -> None:
 
         for question in (
             lambda client: client.execute(ListTables()),
-            lambda client: client.scan("db", "t"),
+            lambda client: client.scan(Scan("db", "t")),
             insert,
         ):
             with EndpointClient(address) as client, pytest.raises(NetworkError, match=address):
@@ -338,7 +328,7 @@ async def test_a_server_that_does_not_answer_is_a_network_error(endpoint: Endpoi
         await asked(endpoint, insert, seconds=0.5)
     for question in (
         lambda client: client.execute(DescribeTable("db", "t")),
-        lambda client: client.scan("db", "slow"),
+        lambda client: client.scan(Scan("db", "slow")),
     ):
         with pytest.raises(NetworkError, match=f"127.0.0.1:{endpoint.port}"):
             await asked(endpoint, question, seconds=0.2)
@@ -479,7 +469,8 @@ SERVER_PROCESS = textwrap.dedent(
     from replica.server.service.flight_endpoint import Endpoint
 
     class Server:
-        async def insert(self, database, table, options, source_number, block):
+        async def insert(self, request):
+            source_number, block = request.source_number, request.block
             if source_number:
                 print("asked", flush=True)
                 await asyncio.sleep(3600)
@@ -570,7 +561,7 @@ def without_the_action(endpoint, context, action):
     "call",
     [
         lambda client: client.execute(ListTables()),
-        lambda client: client.scan("db", "t"),
+        lambda client: client.scan(Scan("db", "t")),
         lambda client: client.insert("db", "t", SCHEMA).__enter__().send(block_of(1)),
     ],
 )

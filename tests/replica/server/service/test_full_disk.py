@@ -20,6 +20,7 @@ from replica.api.commands import (
     RenameTable,
 )
 from replica.api.errors import NotEnoughSpace
+from replica.api.rows import InsertBlock
 from replica.server.service.rename_journal import commit_renames
 from tests.support.cluster import keys_of
 
@@ -38,7 +39,9 @@ async def with_a_full_disk(cluster, definition):
 @pytest.mark.parametrize("definition", [DEFINITION, PLAIN], ids=["replicated", "plain"])
 async def test_insert(cluster, definition, is_async):
     async def insert():
-        return await cluster.server("r1").insert("default", "t", InsertOptions(async_insert=is_async), 0, block_of(2))
+        return await cluster.server("r1").insert(
+            InsertBlock("default", "t", InsertOptions(async_insert=is_async), 0, block_of(2))
+        )
 
     await with_a_full_disk(cluster, definition)
     assert (await insert()).failure().code == 243

@@ -7,6 +7,7 @@ import pytest
 
 from clickhouse_sim.sql.statements.create.refresh import parse_refresh
 from replica.api.errors import BadArguments, NotImplementedInModel, RefreshFailed, UnknownSetting
+from replica.api.rows import Scan
 from replica.definition.sql_engine.syntax import children, parse
 from replica.replication.refresh.task import completed_slot, next_slot
 
@@ -26,7 +27,7 @@ async def view(cluster, clause, select="SELECT k AS n FROM s"):
 
 
 async def values(cluster, table="t"):
-    return sorted((await cluster.server("r1").scan("default", table, ["n"]))["n"].to_pylist())
+    return sorted((await cluster.server("r1").scan(Scan("default", table, ["n"])))["n"].to_pylist())
 
 
 def seconds(text):

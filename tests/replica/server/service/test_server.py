@@ -20,6 +20,7 @@ from replica.api.errors import (
     TableAlreadyExists,
     UnknownSetting,
 )
+from replica.api.rows import Scan
 from replica.definition.metadata.settings import MergeTreeSettings, ServerSettings
 from replica.definition.metadata.table_structure import TableStructure
 from replica.replication.keeper.session import SESSIONS_PATH
@@ -228,15 +229,15 @@ async def test_what_a_replica_tells_of_log_and_parts(cluster: Cluster) -> None:
     await cluster.stop("r2")
     session = await cluster.session()
     await session.delete(f"{ROOT}/log/log-0000000000")
-    (row,) = (await r1.server.scan("system", "replicas")).to_pylist()
+    (row,) = (await r1.server.scan(Scan("system", "replicas"))).to_pylist()
     assert (row["log_max_index"], row["log_pointer"]) == (2, 3)
     assert (row["total_replicas"], row["active_replicas"]) == (2, 1)
     await session.create(f"{ROOT}/log/zebra")
-    (row,) = (await r1.server.scan("system", "replicas")).to_pylist()
+    (row,) = (await r1.server.scan(Scan("system", "replicas"))).to_pylist()
     assert "zebra" in row["zookeeper_exception"]
     await session.delete(f"{ROOT}/replicas/r1/log_pointer")
     await session.delete(f"{ROOT}/log/zebra")
-    (row,) = (await r1.server.scan("system", "replicas")).to_pylist()
+    (row,) = (await r1.server.scan(Scan("system", "replicas"))).to_pylist()
     assert "log_pointer" in row["zookeeper_exception"]
 
 
@@ -249,13 +250,13 @@ async def test_a_part_that_is_not_decided_is_not_active_in_system_parts(cluster:
     multi_checked = session.multi_checked
 
     async def look(operations):  # type: ignore[no-untyped-def]
-        seen.append((await r1.server.scan("system", "parts"))["active"].to_pylist())
+        seen.append((await r1.server.scan(Scan("system", "parts")))["active"].to_pylist())
         return await multi_checked(operations)
 
     session.multi_checked = look  # type: ignore[method-assign]
     await r1.insert(rows(2))
     assert seen[0] == [0]
-    assert (await r1.server.scan("system", "parts"))["active"].to_pylist() == [1]
+    assert (await r1.server.scan(Scan("system", "parts")))["active"].to_pylist() == [1]
 
 
 # --- settings and structure ----------------------------------------------------------------------------------

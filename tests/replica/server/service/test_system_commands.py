@@ -25,6 +25,7 @@ from replica.api.errors import (
     TimeoutExceeded,
     UnknownTable,
 )
+from replica.api.rows import Scan
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.replication.log.sync import everything, those_of_now
@@ -65,7 +66,7 @@ async def sync(replica: Replica, mode: SyncMode = SyncMode.DEFAULT, timeout: flo
 
 
 async def queue_rows(replica: Replica) -> list[dict[str, Any]]:
-    return (await replica.server.scan("system", "replication_queue")).to_pylist()
+    return (await replica.server.scan(Scan("system", "replication_queue"))).to_pylist()
 
 
 # --- STOP and START ------------------------------------------------------------------------------------------
@@ -358,7 +359,7 @@ async def test_inserts_during_restarts_are_stored_once_or_not(cluster: Cluster) 
     await asyncio.gather(*inserts)
     await cluster.writable()
     assert stored == 20
-    assert sorted((await r1.server.scan("default", "t"))["k"].to_pylist()) == list(range(20))
+    assert sorted((await r1.server.scan(Scan("default", "t")))["k"].to_pylist()) == list(range(20))
     r1.table().state.queue.check_invariant()
     await sync(cluster.replicas["r2"])
     assert await cluster.replicas["r2"].count() == 20

@@ -15,6 +15,7 @@ from replica.api.commands import (
     SwitchAction,
     SyncReplica,
 )
+from replica.api.rows import InsertBlock
 from tests.support.cluster import SESSION_SECONDS
 
 
@@ -32,7 +33,7 @@ async def test_the_next_statement_succeeds(cluster, command, restart):
             await server.execute(RestartReplica("default", "t"))
         await server.execute(command)
         assert (
-            await server.insert("default", "t", InsertOptions(), 0, block_of(number))
+            await server.insert(InsertBlock("default", "t", InsertOptions(), 0, block_of(number)))
         ).status is InsertStatus.STORED
 
 

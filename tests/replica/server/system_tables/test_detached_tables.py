@@ -1,9 +1,11 @@
 """system.detached_tables."""
 
+from replica.api.rows import Scan
+
 
 async def test_a_table_is_listed_while_it_is_detached(cluster):
     async def listed():
-        rows = (await cluster.server("r1").scan("system", "detached_tables")).to_pylist()
+        rows = (await cluster.server("r1").scan(Scan("system", "detached_tables"))).to_pylist()
         return [(row["table"], row["metadata_path"], row["is_permanently"]) for row in rows]
 
     await cluster.start("r1")

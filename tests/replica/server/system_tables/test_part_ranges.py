@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from replica.api.errors import CorruptedData
+from replica.api.rows import Scan
 from replica.server.system_tables import parts
 
 RANGE = "SELECT toString(min_date), toString(max_date), toUInt32(min_time), toUInt32(max_time) FROM system.parts"
@@ -50,7 +51,7 @@ async def test_a_corrupted_part_does_not_look_expired(cluster):
     assert await cluster.sql("SELECT rows FROM system.parts") == [(2,)]
     with pytest.raises(CorruptedData, match=r"202501_1_1_0 of default\.t"):
         await cluster.sql(RANGE)
-    assert (await cluster.server("r1").scan("system", "parts"))["max_date"].to_pylist() == [None]
+    assert (await cluster.server("r1").scan(Scan("system", "parts")))["max_date"].to_pylist() == [None]
 
 
 async def test_what_follows_from_the_definition(cluster):

@@ -19,6 +19,7 @@ from replica.api.errors import (
     KeeperException,
     UnknownTable,
 )
+from replica.api.rows import Scan
 from replica.definition.metadata.partition import PartitionKey
 from replica.definition.metadata.settings import SETTINGS
 from replica.protocol.part_name import PartName
@@ -82,7 +83,7 @@ QUIET = {
 
 
 async def table_of(replica: Replica, name: str, *paths: str) -> list[dict[str, Any]]:
-    return (await replica.server.scan("system", name, paths=paths)).to_pylist(maps_as_pydicts="strict")
+    return (await replica.server.scan(Scan("system", name, paths=paths))).to_pylist(maps_as_pydicts="strict")
 
 
 async def started(cluster: Cluster, *names: str, **changes: object) -> Replica:
@@ -126,7 +127,7 @@ async def test_every_table_can_be_scanned_and_described(cluster: Cluster) -> Non
     r1 = await started(cluster, "r1")
     await r1.insert()
     for name, table in SYSTEM_TABLES.items():
-        scanned = await r1.server.scan("system", name, paths=["/"])
+        scanned = await r1.server.scan(Scan("system", name, paths=["/"]))
         assert scanned.column_names == [column.name for column in table.columns.columns]
         described = await r1.server.execute(DescribeTable("system", name))
         assert [row["name"] for row in described] == scanned.column_names
@@ -200,9 +201,11 @@ async def test_replicas_reads_the_coordinator_only_for_its_columns(cluster: Clus
         return await children(path, watch)
 
     session.children = recording
-    await r1.server.scan("system", "replicas", ["table", "is_readonly", "queue_size"])
+    await r1.server.scan(Scan("system", "replicas", ["table", "is_readonly", "queue_size"]))
     assert state.znodes.table.replicas not in listed
-    assert (await r1.server.scan("system", "replicas", ["total_replicas"])).to_pylist() == [{"total_replicas": 1}]
+    assert (await r1.server.scan(Scan("system", "replicas", ["total_replicas"]))).to_pylist() == [
+        {"total_replicas": 1}
+    ]
     assert state.znodes.table.replicas in listed
 
 

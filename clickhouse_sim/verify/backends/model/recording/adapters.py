@@ -29,11 +29,11 @@ from replica.api.commands import (
     BlockOutcome,
     Command,
     EnqueueDdl,
-    InsertOptions,
     RowSource,
     SyncReplica,
 )
 from replica.api.fault_points import Point
+from replica.api.rows import InsertBlock, Scan
 from replica.cluster.ddl_queue.entry import DdlEntry
 from replica.cluster.ddl_queue.queue import DdlQueue
 from replica.cluster.ddl_queue.statements import Compiled, Prepared, Statements
@@ -148,17 +148,15 @@ class _ObservedPeer:
     async def execute(self, command: Command) -> list[dict[str, Any]]:
         return await self.inner.execute(command)
 
-    async def scan(self, database: str, table: str, columns: list[str] | None = None) -> pa.Table:
-        return await self.inner.scan(database, table, columns)
+    async def scan(self, request: Scan) -> pa.Table:
+        return await self.inner.scan(request)
 
-    async def insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome:
-        self.trial.forwarded[id(block)] = (current_origins(), IS_SENDING.get())
+    async def insert(self, request: InsertBlock) -> BlockOutcome:
+        self.trial.forwarded[id(request.block)] = (current_origins(), IS_SENDING.get())
         try:
-            return await self.inner.insert(database, table, options, source_number, block)
+            return await self.inner.insert(request)
         finally:
-            del self.trial.forwarded[id(block)]
+            del self.trial.forwarded[id(request.block)]
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,9 +15,10 @@ import pyarrow as pa
 from clickhouse_sim.verify.backends.model.recording.attribution import current_origins
 from clickhouse_sim.verify.backends.model.trial import Trial
 from clickhouse_sim.verify.history.statements import Sender, Statement
-from replica.api.commands import BlockOutcome, Command, DetachTable, DropTable, InsertOptions
+from replica.api.commands import BlockOutcome, Command, DetachTable, DropTable
 from replica.api.commands.inserts import accepted
 from replica.api.errors import TableIsReadOnly
+from replica.api.rows import InsertBlock
 from replica.cluster.distributed.table import DistributedTable
 from replica.dedup.tokens import SourceToken
 from replica.replication.insert.dependents import Dependent, Passage, Route, Sharded
@@ -50,20 +51,14 @@ class HoldingWrites(Writes):
         return is_waiting and self.uses([(getattr(command, "database", ""), getattr(command, "table", ""))])
 
     async def _write(
-        self,
-        name: Name,
-        table: Table | MemoryTable | DistributedTable,
-        options: InsertOptions,
-        source_number: int,
-        block: pa.Table,
-        route: Route,
+        self, request: InsertBlock, table: Table | MemoryTable | DistributedTable, route: Route
     ) -> BlockOutcome:
         """Hold the live insert if it is due, and then write its block to the table and views as they are by then.
 
         A Distributed table starts an insert on each shard, and those are held instead.
         """
         if isinstance(table, DistributedTable) or not self._is_due():
-            return await super()._write(name, table, options, source_number, block, route)
+            return await super()._write(request, table, route)
         if isinstance(table, MemoryTable):
             full_name, schema = table.full_name, table.schema
         else:
@@ -77,8 +72,8 @@ class HoldingWrites(Writes):
         if current is None and isinstance(table, ReplicatedTable):
             raise TableIsReadOnly(f"Table {full_name} is in readonly mode due to shutdown")
         if current is None or isinstance(current, MemoryTable):
-            return await self._write_without_parts(current, schema, options, source_number, block, route)
-        return await current.insert(options, source_number, block, route)
+            return await self._write_without_parts(request, current, schema, route)
+        return await current.insert(request.options, request.source_number, request.block, route)
 
     def _is_due(self) -> bool:
         """Return True if the current task works for a live insert that is to stay open."""
@@ -116,15 +111,10 @@ class HoldingWrites(Writes):
         return replace(dependent, state=Sharded(state.full_name, self._workers, _discard))
 
     async def _write_without_parts(
-        self,
-        table: MemoryTable | None,
-        schema: TableSchema,
-        options: InsertOptions,
-        source_number: int,
-        block: pa.Table,
-        route: Route,
+        self, request: InsertBlock, table: MemoryTable | None, schema: TableSchema, route: Route
     ) -> BlockOutcome:
         """Write to a table in memory, or to a dropped one. Its views get the rows in both cases."""
+        options, source_number, block = request.options, request.source_number, request.block
         token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
         info, rows = await prepare_for_views(schema, self._workers, options, [token], block, route, is_async=False)
         parts = await table.append(rows, schema, options) if table else accepted(rows.num_rows)

@@ -73,6 +73,7 @@ from replica.api.commands import (
 )
 from replica.api.errors import ClickHouseError, OnlyDeclared
 from replica.api.fault_points import ConnectionDropped, Point
+from replica.api.rows import InsertBlock, Scan
 from replica.dedup.tokens import SourceToken
 from replica.definition.metadata.clauses import engine_name
 from replica.definition.metadata.releases import OWN_ASYNC_IDS, is_before
@@ -286,11 +287,10 @@ class RecordingServer(Server):
             table.error = errors[table]  # SYSTEM RELOAD DICTIONARIES would try a failed one again
         return list(found)
 
-    async def insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome:
+    async def insert(self, request: InsertBlock) -> BlockOutcome:
+        options, block = request.options, request.block
         statement = None if options.distributed_depth else current_statement()
-        attempt = await self._trial.inserting(statement, self._config.name, f"{database}.{table}", options, block)
+        attempt = await self._trial.inserting(statement, self._config.name, ".".join(request.name), options, block)
         if options.distributed_depth:  # a server that sends to itself continues in the same task
             attempt.origins, is_sent = self._trial.forwarded.get(id(block), (current_origins(), IS_SENDING.get()))
             for origin in attempt.origins:
@@ -299,13 +299,13 @@ class RecordingServer(Server):
                     origin.delivered.append(attempt)
             STATEMENT.set(self._trial.statement_of(attempt))  # for the reads of views
         else:
-            attempt.routes = routes(self.views, attempt, (database, table))
-        attempt.block = block = renumbered(self._trial, attempt)
+            attempt.routes = routes(self.views, attempt, request.name)
+        attempt.block = renumbered(self._trial, attempt)
         attempt.error = NO_RESPONSE  # unless it gets further
         outer = ATTEMPTS.set([attempt])
         try:
             with self._noting_refusal(self._trial.statement_of(attempt)):
-                outcome = await super().insert(database, table, attempt.options, source_number, block)
+                outcome = await super().insert(replace(request, options=attempt.options, block=attempt.block))
             attempt.error = failure.name if (failure := outcome.failure()) else ""
             if statement and statement.error:  # a late request, whose client has left
                 attempt.error = statement.error
@@ -316,15 +316,13 @@ class RecordingServer(Server):
         finally:
             ATTEMPTS.reset(outer)
 
-    async def _insert(
-        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
-    ) -> BlockOutcome:
-        attempt = next((each for each in ATTEMPTS.get() if each.block is block), None)
+    async def _insert(self, request: InsertBlock) -> BlockOutcome:
+        attempt = next((each for each in ATTEMPTS.get() if each.block is request.block), None)
         if attempt is None:  # a Distributed table writes to its own shard
-            return await super()._insert(database, table, options, source_number, block)
+            return await super()._insert(request)
         self._queued.append(attempt)
         try:
-            attempt.outcome = await super()._insert(database, table, options, source_number, block)
+            attempt.outcome = await super()._insert(request)
             attempt.is_unconfirmed = attempt.outcome.status is InsertStatus.QUEUED and not attempt.outcome.shards
             return attempt.outcome
         finally:
@@ -434,12 +432,10 @@ class RecordingServer(Server):
         await self._trial.distribute(statement, queued["path"], list(queued["hosts"].values()))
         return [queued]
 
-    async def scan(
-        self, database: str, table: str, columns: list[str] | None = None, *arguments: Any, **options: Any
-    ) -> pa.Table:
-        if (statement := current_statement()) and database == "system":
-            if table == "view_refreshes":
+    async def scan(self, request: Scan) -> pa.Table:
+        if (statement := current_statement()) and request.database == "system":
+            if request.table == "view_refreshes":
                 for view in refreshable(self.views):
                     check_read(self.views, (view.database, view.table))
-            await self._trial.inspecting(statement, self._config.name, table, columns or ())
-        return await super().scan(database, table, columns, *arguments, **options)
+            await self._trial.inspecting(statement, self._config.name, request.table, request.columns or ())
+        return await super().scan(request)

@@ -26,6 +26,7 @@ from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables
 from clickhouse_sim.verify.reading.column_roles import column_roles, key_sources
 from clickhouse_sim.verify.reading.rows import read_rows, rows_in, types_of
 from replica.api.commands import DECLARED_ENGINES, CreateSpecialTable
+from replica.api.rows import Scan
 from replica.definition.expression.compile import compile_expression
 from replica.definition.expression.key import Key
 from replica.definition.metadata.table_structure import TableStructure
@@ -161,7 +162,7 @@ def read_definitions(cluster: ThrowawayCluster, first: str = "") -> Iterator[str
         servers = cluster.servers(replica)
         with servers.connect(servers.local()) as server:
             for table, column in (("tables", "create_table_query"), ("user_defined_functions", "create_query")):
-                yield from server.scan("system", table, [column])[column].to_pylist()
+                yield from server.scan(Scan("system", table, [column]))[column].to_pylist()
 
 
 def _deferred(cluster: ThrowawayCluster) -> dict[TableName, tuple[str, ...]]:
@@ -272,7 +273,7 @@ class _Reader:
         schema = storage.schema.stored
         columns = with_part(schema) if merged_by else schema
         with source.servers.connect(source.servers.local()) as server:
-            scanned = server.scan(name.database, name.table, list(columns.names))
+            scanned = server.scan(Scan(name.database, name.table, list(columns.names)))
         known = self._known.get(name)
         if known and known[1].storage == storage and known[0].equals(scanned):
             return known[1]
@@ -316,13 +317,15 @@ def _replaced(stored: pa.Table, schema: TableSchema, structure: TableStructure) 
 
 def _entities(source: ClusterSource) -> list[str]:
     with source.servers.connect(source.servers.local()) as server:
-        rows = server.scan("system", "declarations", ["kind", "name"]).to_pylist()
+        rows = server.scan(Scan("system", "declarations", ["kind", "name"])).to_pylist()
     return [f"{r['kind'].lower()} {r['name']}" for r in rows if r["kind"] != "FUNCTION" and r["name"] != "default"]
 
 
 def _tables(source: ClusterSource) -> Iterator[_Listed]:
     with source.servers.connect(source.servers.local()) as server:
-        tables = server.scan("system", "tables", ["database", "name", "engine", "uuid", "partition_key"]).to_pylist()
+        tables = server.scan(
+            Scan("system", "tables", ["database", "name", "engine", "uuid", "partition_key"])
+        ).to_pylist()
     owners = {f"{_INNER}{table['uuid']}": table["name"] for table in tables}
     for table in tables:
         if table["engine"].endswith(("MergeTree", "Memory", "Distributed", "Join", "Set", "KeeperMap")):
