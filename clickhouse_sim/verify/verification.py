@@ -113,12 +113,14 @@ def runs(
             f"chsim verify needs Linux to watch a program's files and connections, and this is {sys.platform}. "
             "Run it in a Linux container or virtual machine, or in CI"
         )
-    _check_servers(options, parse_schedule(options.schedule) if options.schedule else ())
+    schedule = parse_schedule(options.schedule) if options.schedule else ()
+    _check_servers(options, schedule)
     for source in options.sources:
         parse_source(source)
     if options.linger and not options.is_daemon:
         raise BadOptions("--linger delays the stop of a daemon: add --until or --until-idle, or omit it")
-    if options.is_daemon and (options.second_copy or "second-copy" in (*options.faults, options.schedule[:11])):
+    named_faults = {*options.faults, *(each.fault.name for each in schedule)}
+    if options.is_daemon and (options.second_copy or "second-copy" in named_faults):
         raise BadOptions("second-copy needs a program that exits: omit it, or --until, --until-idle and --driver")
     if options.split and options.schedule:
         raise BadOptions("--schedule is a single run, which cannot be divided: omit --split")

@@ -38,6 +38,10 @@ def test_a_file_without_whole_statements_is_refused(tmp_path, data, message):
         ({"command": "true", "migration": __file__}, "stands in for the program"),
         ({"command": "true", "live": ["none", "events"]}, "no other client writes"),
         ({"command": "true", "second_copy": "true", "until_idle": 1}, "needs a program that exits"),
+        (
+            {"command": "true", "schedule": "lost-request@statement:1,second-copy@statement:2", "until_idle": 1},
+            "that exits",
+        ),
         ({"command": "true", "schedule": "live-insert@insert:1"}, "at a statement"),
     ],
 )
