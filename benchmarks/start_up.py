@@ -51,6 +51,8 @@ _COMMANDS = (
     ("status",),
     ("parts",),
     _SELECT,
+    ("sql", "INSERT INTO t (id) VALUES (1)"),
+    ("sql", "CREATE TABLE IF NOT EXISTS m (id UInt64) ENGINE = Memory"),
 )
 _TESTS = f"""
 import clickhouse_connect, pytest
@@ -84,8 +86,10 @@ def _command_rows(folder: Path) -> list[Row]:
         chsim("sql", _CREATE)
         for command in _COMMANDS:
             words = [str(folder / word) if word in _FILES else word for word in command]
-            # The CPU time of a SELECT would leave out the replica's share.
-            clock, unit = (time.perf_counter, "wall") if command == _SELECT else (_cpu_of_children, "CPU")
+            # The CPU time of a statement would leave out the replica's share.
+            clock, unit = (
+                (time.perf_counter, "wall") if command[0] in ("sql", "insert") else (_cpu_of_children, "CPU")
+            )
             [seconds] = in_turns([partial(chsim, *words)], _ROUNDS, clock)
             rows.append(Row(f"chsim {join(command)}, {unit}", _FORM.format(seconds)))
             if "gaps.csv" in command:

@@ -72,6 +72,7 @@ ADAPTERS = {
     "replica/definition/sql_engine/json_arguments.py": {"secrets"},
     "replica/definition/sql_engine/landlock.py": {"os"},
     "replica/definition/sql_engine/process.py": {"os", "socket", "subprocess", "threading"},
+    "replica/server/service/flight_endpoint.py": {"concurrent"},
     "replica/storage/parts/disk.py": {"os", "threading"},
     "replica/storage/parts/stored_names.py": {"os", "threading"},
     "replica/storage/transfer/flight_client.py": {"threading"},

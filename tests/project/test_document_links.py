@@ -26,4 +26,4 @@ def test_architecture_paths_exist():
     for section in (ROOT / "docs" / "internals" / "architecture.md").read_text().split("\n## ")[1:]:
         package = ROOT / section.partition("\n")[0]
         for path in re.findall(r"`([\w/]+(?:/|\.py))`", section):
-            assert (package / path).exists() or (ROOT / path).exists()
+            assert (package / path).exists() or (ROOT / path).exists(), path

@@ -11,6 +11,7 @@ from coordinator.core import requests as ask
 from coordinator.core.processor import Processor
 from replica.api.causes import caused_by
 from replica.api.commands import InsertOptions
+from replica.api.rows import InsertBlock
 from replica.storage.telemetry import zookeeper_log
 from tests.support.served_cluster import serving
 
@@ -166,7 +167,7 @@ def test_other_inserts_stay_out_of_the_trace(connected_cluster, settings):
         for value, causes in enumerate([[], ["another trace"]]):
             with caused_by(causes):
                 await untraced_insert(
-                    "default", "t", InsertOptions(), 0, pa.table({"id": pa.array([value], "uint64")})
+                    InsertBlock("default", "t", InsertOptions(), 0, pa.table({"id": pa.array([value], "uint64")}))
                 )
 
     connected_cluster.before_insert("r1", insert_other_rows)

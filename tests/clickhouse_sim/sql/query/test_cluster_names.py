@@ -57,7 +57,8 @@ async def test_an_unknown_macro_has_clickhouses_code_and_names_the_option(cluste
 def test_the_fixture_takes_clusters_and_macros(chsim_cluster):
     assert chsim_cluster.sql(LISTED) == [("all", 2), ("default", 2), ("main", 2)]
     chsim_cluster.sql(
-        f"{LOCAL}; CREATE TABLE t (k UInt8) ENGINE = ReplicatedMergeTree('/{{site}}/t', '{{host}}') ORDER BY k"
+        f"{LOCAL}; CREATE TABLE t ON CLUSTER main (k UInt8) "
+        "ENGINE = ReplicatedMergeTree('/{site}/t', '{host}') ORDER BY k"
     )
     assert chsim_cluster.sql("SELECT zookeeper_path, replica_name FROM system.replicas", "r2") == [
         ("/north/t", "h-r2")

@@ -174,5 +174,5 @@ async def test_check_grant_confirms_only_what_was_granted(cluster, user, rights,
         name: await cluster.server("r1").scan(Scan("system", name)) for name in ("declarations", "role_grants")
     }
     with nullcontext() if is_granted else pytest.raises(NotImplementedInModel, match="CHECK GRANT"):
-        assert check_grant(statement, Mock(scan=lambda _, name: declared[name])).rows == ((1,),)
+        assert check_grant(statement, Mock(scan=lambda request: declared[request.table])).rows == ((1,),)
     assert await cluster.sql(f"CHECK GRANT {rights}") == [(1,)]
