@@ -86,6 +86,10 @@ class EndpointClient:
         self._check_version()
         return self._action("engine")[0].decode()
 
+    def start_engine(self) -> None:
+        """Have the server start its SQL engine unless that runs. This does not wait until it has loaded."""
+        self._action("start-engine")
+
     def _execute(self, command_json: str) -> list[dict[str, Any]]:
         self._check_version()
         return list(map(json.loads, self._action(" ".join(["command", *CAUSES.get()]), command_json.encode())))

@@ -22,6 +22,7 @@ import pyarrow as pa
 from clickhouse_sim.cli.actions.insert import FileInsert, adopt_configuration, require_usable
 from clickhouse_sim.cli.actions.new_table import create_table, use_existing_table
 from clickhouse_sim.cli.output.messages import narrate, reporting_if_slow
+from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.formats.column_names import Target
@@ -65,8 +66,9 @@ def ensure_table(
         notes.append(sentence)
 
     with ExitStack() as stack:
+        connect = cache(lambda server, address: stack.enter_context(EndpointClient(address, name=server)))
         with _creation_lock(folder):
-            exists = use_existing_table(database, name, cluster, replica)
+            exists = use_existing_table(database, name, cluster, replica, connect)
         if not exists:
             request = stack.enter_context(_rereadable(request))
             blocks = stack.enter_context(closing(Spool()))
@@ -79,9 +81,9 @@ def ensure_table(
                     _check_keys(block, table, options)
                     blocks.add(block)
             with _creation_lock(folder):
-                exists = use_existing_table(database, name, cluster, replica)
+                exists = use_existing_table(database, name, cluster, replica, connect)
                 if not exists:
-                    create_table(table, cluster, replica, profile)
+                    create_table(table, cluster, replica, profile, connect)
                     request = replace(request, parsed=blocks)
         if notes and not exists:  # a corrected file would otherwise be added to these rows
             narrate(f"To load the file differently, first run DROP TABLE {qualified(database, name)} SYNC.")

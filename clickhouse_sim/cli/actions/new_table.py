@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
 from clickhouse_sim.cli.actions.sql import Script
 from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage
@@ -20,6 +21,9 @@ from replica.api.commands import CreateTable, DescribeDatabase, ShowCreateTable
 from replica.api.errors import UnknownTable
 from replica.definition.metadata.clauses import qualified
 
+Connect = Callable[[str, str], EndpointClient]
+"""Returns an open connection, given the name and address of a replica."""
+
 
 class _NoListings(Renderer):
     """Discards the result of CREATE TABLE, so that stdout has only the insert's records."""
@@ -28,11 +32,13 @@ class _NoListings(Renderer):
         pass
 
 
-def create_table(table: InferredTable, cluster: Cluster, replica: str | None, profile: Profile) -> None:
+def create_table(
+    table: InferredTable, cluster: Cluster, replica: str | None, profile: Profile, connect: Connect
+) -> None:
     """Print the CREATE statement, and have a replica run it on all. Raises ClusterError and ClickHouseError."""
     name, address = cluster.chosen_replica(replica)
-    path = None
-    with EndpointClient(address, name=name) as server, explaining_coordinator_outage(cluster):
+    server, path = connect(name, address), None
+    with explaining_coordinator_outage(cluster):
         server.execute(ShowCreateTable(table.database, ""))  # raises UnknownDatabase
         # A Replicated database and ClickHouse Cloud choose the path themselves.
         if not (server.execute(DescribeDatabase(table.database)) or profile.configured.is_cloud):
@@ -46,26 +52,20 @@ def create_table(table: InferredTable, cluster: Cluster, replica: str | None, pr
     Script(cluster, (name, address), _NoListings(JSONL), ScriptRequest()).run(statement)
 
 
-def use_existing_table(database: str, name: str, cluster: Cluster, replica: str | None) -> bool:
+def use_existing_table(database: str, name: str, cluster: Cluster, replica: str | None, connect: Connect) -> bool:
     """Return whether the table exists, and report it if so. Complete a creation that reached only some replicas.
 
     Raises UnknownTable if only other replicas have the table, and it is not one of --create.
     """
     chosen, _ = cluster.chosen_replica(replica)
     running = cluster.living_replicas()
-    present = []
-    for each, address in running.items():
-        with EndpointClient(address, name=each) as server:
-            if has_table(server, database, name):
-                present.append(each)
+    present = [each for each, address in running.items() if has_table(connect(each, address), database, name)]
     if not present:
         return False
     table, first = qualified(database, name), present[0]
     missing = [each for each in running if each not in present]
     if missing:
-        with EndpointClient(running[first], name=first) as server:
-            statement = _own_statement(server, database, name, cluster)
-        if statement:
+        if statement := _own_statement(connect(first, running[first]), database, name, cluster):
             narrate(f"Table {table} exists on {first}; creating it on {', '.join(missing)}.")
             for each in missing:
                 Script(cluster, (each, running[each]), _NoListings(JSONL), ScriptRequest(pinned=True)).run(statement)

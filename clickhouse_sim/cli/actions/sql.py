@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 
+from clickhouse_sim.access.secret import InvalidSecret
 from clickhouse_sim.cli.actions.writable import explaining_coordinator_outage, reporting_slow_insert
 from clickhouse_sim.cli.output.lines import WIDTH, wrapped
 from clickhouse_sim.cli.output.listing import Listing
@@ -21,6 +22,7 @@ from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.client.flight import EndpointClient, Exchange
 from clickhouse_sim.client.script import Input, Reply, ScriptRequest
 from clickhouse_sim.cluster.cluster import Cluster
+from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.formats.chunked_file import arriving_chunks
@@ -34,6 +36,8 @@ from replica.protocol.plurals import counted
 UNKNOWN = "unknown"
 """The status of a block that may or may not have been stored."""
 
+_START_SECONDS = 1.0
+
 Messages = Iterator[tuple[Reply, bytes]]
 
 
@@ -46,6 +50,14 @@ def run_sql(text: str, folder: Path, replica: str | None, renderer: Renderer, *,
     cluster = Cluster(ClusterFolder(folder))
     request = ScriptRequest(renderer.format, pinned=replica is not None)
     Script(cluster, cluster.chosen_replica(replica), renderer, request, chunks(), is_traced=trace).run(text)
+
+
+def start_engine_of(folder: Path, replica: str | None) -> None:
+    """Let a replica load its SQL engine in the background. Otherwise its first statement waits for that."""
+    with suppress(ClickHouseError, ClusterError, InvalidSecret):  # the statement will report it
+        name, address = Cluster(ClusterFolder(folder)).chosen_replica(replica)
+        with EndpointClient(address, _START_SECONDS, name=name) as client:
+            client.start_engine()
 
 
 @dataclass

@@ -70,6 +70,9 @@ def insert(
 
     --create checks the whole file, creates a ReplicatedMergeTree table on all replicas, and prints the statement.
     """
+    from clickhouse_sim.cli.actions.sql import start_engine_of
+
+    start_engine_of(folder, replica)  # while the readers of files are imported
     from clickhouse_sim.cli.actions.insert import FileInsert, run_insert
 
     if not create and (order_by is not None or partition_by is not None):

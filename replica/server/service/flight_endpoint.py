@@ -4,6 +4,7 @@
 |---|---|---|
 | `do_action("version")` | nothing | the version of chsim; a client asks before its first call |
 | `do_action("engine")` | nothing | why the SQL engine cannot run queries; empty if it can |
+| `do_action("start-engine")` | nothing | nothing; the SQL engine begins to load |
 | `do_action("command", …)` | a command as `commands.to_json` writes it | one result a row, each a JSON object |
 | `do_get(ticket)` | the fields of a `Scan`, as a JSON object | the table's rows |
 | `do_put(descriptor)` | `{"database", "table", "options"}`, then record batches | after each batch its outcome |
@@ -94,8 +95,11 @@ class Endpoint(HostedFlightServer):
                 return iter([__version__.encode()])
             if kind == "engine":
                 return iter([ENGINE.fault().encode(errors="replace")])
+            if kind == "start-engine":
+                ENGINE.start()
+                return iter(())
             if kind != "command":
-                raise BadArguments(f"unknown action {action.type!r}: use 'command', 'engine' or 'version'")
+                raise BadArguments(f"unknown action {action.type!r}: use 'command' or 'version'")
             command = from_json(action.body.to_pybytes())
             if not isinstance(command, Command):
                 raise BadArguments(f"a {type(command).__name__} is not a command")
