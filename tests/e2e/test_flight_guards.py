@@ -13,7 +13,7 @@ from replica.api.commands import InsertStatus, ListTables, SyncReplica
 from replica.api.errors import AuthenticationFailed, LimitExceeded
 from replica.api.rows import Scan
 from replica.storage.runtime.environment import PartRequest
-from replica.storage.transfer.flight_client import PartClients
+from replica.storage.transfer.flight_transfer import PartClients
 from tests.support.cluster import ROOT, definition, rows
 
 

@@ -75,7 +75,6 @@ ADAPTERS = {
     "replica/server/service/flight_endpoint.py": {"concurrent"},
     "replica/storage/parts/disk.py": {"os", "threading"},
     "replica/storage/parts/stored_names.py": {"os", "threading"},
-    "replica/storage/transfer/flight_client.py": {"threading"},
     "replica/storage/transfer/flight_host.py": {"concurrent", "os", "socket", "threading"},
     "replica/storage/transfer/flight_transfer.py": {"threading"},
     "replica/storage/runtime/thread_pool.py": {"concurrent", "threading"},

@@ -1,16 +1,33 @@
-"""Parts between replicas over Arrow Flight: the real adapter of the `PartTransfer` port."""
+"""Send and fetch parts over Arrow Flight. This is the `PartTransfer` port of a real process.
+
+A fetch is one `do_get`, whose ticket is `{"replica_path", "part_name", "seconds", "packed", "has_waited"}`.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from threading import Event
 
-from replica.api.errors import NetworkError
+import pyarrow as pa
+import pyarrow.flight as flight
+
+from replica.api.errors import BadArguments, NetworkError
 from replica.storage.runtime.environment import PartFiles, PartRequest, PartSource
 from replica.storage.runtime.thread_pool import ThreadPool
-from replica.storage.transfer.flight_client import PartClients
-from replica.storage.transfer.flight_server import PartServer
+from replica.storage.transfer.flight_auth import call_options
+from replica.storage.transfer.flight_connection import connect
+from replica.storage.transfer.flight_errors import received_as_clickhouse_errors, sent_as_flight_errors
+from replica.storage.transfer.flight_host import HostedFlightServer, request_record, text_of
+from replica.storage.transfer.part_stream import cut, join, packed, schema_of, send_seconds
+
+_LONGEST_PATH = 4096
+_LONGEST_PART_NAME = 1024
+_LONGEST_WAIT_SECONDS = 3600.0
+_GRACE_SECONDS = 1.0  # the deadline is the receiver's to declare; this side only stops waiting
 
 
 class FlightTransfer:
@@ -61,3 +78,81 @@ class FlightTransfer:
         self._clients.hang_up()
         if self._server is not None:
             await self._server.stop()
+
+
+class PartServer(HostedFlightServer):
+    """Gives away the parts of one source. The source knows which paths and parts there are; here only the form
+    of a request is checked."""
+
+    def __init__(self, host: str, port: int, source: PartSource, secret: str | None = None) -> None:
+        self._source = source
+        super().__init__(host, port, secret)
+
+    def do_get(self, context: flight.ServerCallContext, ticket: flight.Ticket) -> flight.FlightDataStream:
+        with sent_as_flight_errors():
+            record = request_record(ticket.ticket)
+            request = PartRequest(
+                text_of(record, "replica_path", _LONGEST_PATH),
+                text_of(record, "part_name", _LONGEST_PART_NAME),
+                has_waited=bool(record.get("has_waited")),
+            )
+            seconds = record.get("seconds")
+            if not isinstance(seconds, int | float) or not 0 < seconds <= _LONGEST_WAIT_SECONDS:
+                raise BadArguments(f"a request must include a timeout of at most {_LONGEST_WAIT_SECONDS:g} seconds")
+            part = self.answer(self._source.send_part(request), seconds + _GRACE_SECONDS)
+            if record.get("packed") and (message := packed(part)) is not None:
+                return flight.RecordBatchStream(message)
+            return flight.RecordBatchStream(pa.RecordBatchReader.from_batches(schema_of(part), cut(part)))
+
+
+class PartClients:
+    """Fetches parts, from any thread; by way of a proxy if there is one, as `connect`.
+
+    A connection costs more than a small part, so one is kept for each address, until a call over it fails.
+    """
+
+    def __init__(self, proxy: str, secret: str | None = None) -> None:
+        self._secret = secret
+        self._proxy = proxy
+        self._kept: dict[str, flight.FlightClient] = {}
+
+    def fetch(self, address: str, request: PartRequest, seconds: float, abandoned: Event) -> PartFiles:
+        """The part, whole, or the errors of `PartTransfer.fetch`. Ends early once `abandoned` is set."""
+        ticket = {
+            "replica_path": request.replica_path,
+            "part_name": request.part_name,
+            "seconds": seconds,
+            "packed": True,
+            "has_waited": request.has_waited,
+        }
+        client = self._kept.get(address) or self._kept.setdefault(address, connect(address, self._proxy))
+        try:
+            with received_as_clickhouse_errors(address):
+                reader = client.do_get(
+                    flight.Ticket(json.dumps(ticket).encode()), call_options(self._secret, seconds)
+                )
+                with _cancelled_unless_finished(reader):
+                    return PartFiles(join(_batches(reader, abandoned)).files, send_seconds(reader.schema))
+        except NetworkError:
+            self._kept.pop(address, None)
+            raise
+
+    def hang_up(self) -> None:
+        """Let every connection go; one in use ends with its call."""
+        self._kept.clear()
+
+
+def _batches(reader: flight.FlightStreamReader, abandoned: Event) -> Iterator[pa.RecordBatch]:
+    for chunk in reader:
+        if abandoned.is_set():
+            raise NetworkError("the fetch was cancelled")
+        yield chunk.data
+
+
+@contextmanager
+def _cancelled_unless_finished(reader: flight.FlightStreamReader) -> Iterator[None]:
+    try:
+        yield
+    except BaseException:
+        reader.cancel()
+        raise

@@ -19,7 +19,7 @@ from replica.api.errors import (
     NoSuchDataPart,
 )
 from replica.storage.runtime.environment import PartFiles, PartRequest
-from replica.storage.transfer import flight_client
+from replica.storage.transfer import flight_transfer
 from replica.storage.transfer.flight_connection import connect
 from replica.storage.transfer.flight_transfer import FlightTransfer
 
@@ -96,7 +96,7 @@ async def test_a_connection_is_kept_until_a_call_over_it_fails(monkeypatch: pyte
         connected.append(address)
         return connect(address, proxy)
 
-    monkeypatch.setattr(flight_client, "connect", noting)
+    monkeypatch.setattr(flight_transfer, "connect", noting)
     fetching, sending = FlightTransfer(), FlightTransfer()
     address = await sending.serve(Source(gives_the_part))
     for _ in range(3):
