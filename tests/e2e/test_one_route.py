@@ -111,6 +111,34 @@ def test_a_late_request_is_unknown_and_then_stored(chsim, table, rows, is_file):
     wait_until(lambda: stored(chsim, table) == [1, 2])
 
 
+@pytest.mark.parametrize("fault", ["lost-response", "proxy-504-after", "timeout-exceeded-after"])
+@pytest.mark.parametrize("lines", ["1", "1 2", "1 bad"])
+def test_a_lost_response_to_a_block_of_a_file_is_unknown(chsim, table, tmp_path, fault, lines):
+    (tmp_path / "rows.csv").write_text("\n".join(["k", *lines.split()]))
+    chsim.records("fault", fault, "--replica", "r1", "--table", table)
+    done = chsim.run("insert", table, str(tmp_path / "rows.csv"), "--block-rows", "1")
+    assert "Block 0 may or may not have been stored" in done.stderr
+    assert "bad" not in done.stderr.rpartition("Error:")[2].replace(str(tmp_path), "")
+    assert stored(chsim, table) == [1]
+
+
+def test_an_insert_whose_output_is_closed_says_what_it_has_stored(chsim, table, rows):
+    with chsim.begin(
+        "insert", table, rows, "--block-rows", "1", stdout=subprocess.PIPE, stderr=subprocess.PIPE
+    ) as client:
+        client.stdout.close()
+        assert b"Before that: 1 row in 1 block" in client.stderr.read()
+    assert stored(chsim, table) == [1]
+
+
+def test_a_table_that_was_dropped_without_sync_is_no_error(chsim, table):
+    chsim.sql(f"DROP TABLE {table}")
+    assert {"table": table} in chsim.sql("SELECT table FROM system.dropped_tables")
+    checked = chsim.run("check")
+    assert "table-definition-missing" not in checked.stdout
+    assert "table-dropped" in checked.stdout
+
+
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_input_that_breaks_off_is_not_taken_for_its_end(chsim, table, number):
     client = chsim.begin("sql", f"INSERT INTO {table} FORMAT CSV", stdin=subprocess.PIPE)

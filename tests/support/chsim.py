@@ -33,7 +33,8 @@ class Chsim:
 
     def begin(self, *arguments: str, **options: Any) -> subprocess.Popen[bytes]:
         """Run it beside the test, which is to end it."""
-        return subprocess.Popen([*_COMMAND, *arguments], env=self._environment, stderr=subprocess.DEVNULL, **options)
+        options = {"stderr": subprocess.DEVNULL, **options}
+        return subprocess.Popen([*_COMMAND, *arguments], env=self._environment, **options)
 
     def records(self, *arguments: str) -> list[dict[str, Any]]:
         done = self.run(*arguments)

@@ -124,8 +124,8 @@ def run_insert(
     except ClickHouseError as error:
         _report_partial_insert(progress, script.advice)
         raise _with_location(error, request, has_begun=bool(script.advice)) from None
-    except KeyboardInterrupt:
-        narrate("Interrupted.")
+    except (KeyboardInterrupt, BrokenPipeError) as end:
+        narrate("Interrupted." if isinstance(end, KeyboardInterrupt) else "Stopped, because the output was closed.")
         _report_partial_insert(progress, script.advice)
         raise
     narrate(f"{progress.summary()} through {name}.")

@@ -102,7 +102,7 @@ class ShellSession:
         client = self._holding.enter_context(EndpointClient(address, name=name))
         next(iter(self._holding.enter_context(client.exchange(asdict(request)))))
         if self._id:
-            narrate(f"Connected to {name} again, with the same settings. Any temporary tables are lost.")
+            narrate(f"Reconnected to {name}, with the same settings. Any temporary tables are lost.")
         self._id = request.session
         changes, self._changes = self._changes, []
         if changes:

@@ -30,7 +30,7 @@ from clickhouse_sim.sql.query.results.answer import NO_ROWS, decode_answer
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.standard_streams import standard_input
 from replica.api.causes import CAUSES
-from replica.api.errors import Aborted, ClickHouseError, NetworkError, error_from_json
+from replica.api.errors import Aborted, ClickHouseError, NetworkError, TimeoutExceeded, error_from_json
 from replica.protocol.plurals import counted
 
 UNKNOWN = "unknown"
@@ -95,11 +95,19 @@ class Script:
                 statement = self._run_statement(statement, exchange, messages)
 
     def _messages(self, exchange: Exchange) -> Messages:
+        """Handle the replies that can come at any time, and yield those that mark the script's progress."""
         for message in exchange:
             reply, content = Reply(message[:1]), message[1:]
             if reply is Reply.ERROR:
-                raise self._input_error or error_from_json(content.decode())  # only our own copy knows its row
-            yield reply, content
+                if self._input_error and self._input_error.to_json() == content.decode():
+                    raise self._input_error  # only our own copy knows its row
+                raise error_from_json(content.decode())
+            if reply is Reply.INPUT:
+                self._send_input(exchange)
+            elif reply in (Reply.STATEMENT, Reply.BLOCK, Reply.OUTCOME, Reply.SLOW, Reply.SESSION):
+                yield reply, content
+            else:
+                self._show(reply, content)
 
     def _run_statement(self, statement: dict[str, Any], exchange: Exchange, messages: Messages) -> dict[str, Any]:
         """Let the replica run the statement that it has announced. Return the next one, if there is any."""
@@ -131,16 +139,12 @@ class Script:
                 match reply:
                     case Reply.STATEMENT:
                         return dict(json.loads(content))
-                    case Reply.INPUT:
-                        self._send_input(exchange)
                     case Reply.BLOCK:
                         self._store_block(json.loads(content), exchange, messages, print_block)
                     case Reply.SLOW:
                         stack.enter_context(reporting_if_slow(_text(content)))
                     case Reply.SESSION:
                         self.on_session_change(**json.loads(content))
-                    case _:
-                        self._show(reply, content)
         return {}
 
     def _send_input(self, exchange: Exchange) -> None:
@@ -168,7 +172,7 @@ class Script:
             with reporting_slow_insert(self.cluster, *self.replica):
                 exchange.send(Input.DATA.value)
                 outcome = self._await_outcome(messages)
-        except (NetworkError, Aborted, KeyboardInterrupt) as end:
+        except (NetworkError, Aborted, TimeoutExceeded, KeyboardInterrupt) as end:
             why = end.message if isinstance(end, ClickHouseError) else "interrupted before the server responded"
             show(_unknown_block(block["number"], block["rows"]), f"{UNKNOWN}: {why}", has_failed=True)
             if not self.request.sends_blocks:  # `chsim insert` says this with its totals
@@ -179,11 +183,10 @@ class Script:
             show(outcome["values"], outcome["result"], outcome["has_failed"])
 
     def _await_outcome(self, messages: Messages) -> dict[str, Any]:
-        for reply, content in messages:
-            if reply is Reply.OUTCOME:
-                return dict(json.loads(content))
-            self._show(reply, content)
-        raise NetworkError(f"{self.replica[0]} ended the insert without a response")
+        reply, content = next(messages, (None, b""))
+        if reply is not Reply.OUTCOME:
+            raise NetworkError(f"{self.replica[0]} ended the insert without a response")
+        return dict(json.loads(content))
 
     def _show(self, reply: Reply, content: bytes) -> None:
         """Print a result or a note. On a terminal, control characters are escaped."""

@@ -53,6 +53,7 @@ COLUMNS: dict[str, dict[str, type]] = {
     },
     "databases": {"name": str, "engine_full": str},
     "detached_tables": {**_NAME, "is_permanently": int},
+    "dropped_tables": dict(_NAME),
     "distribution_queue": {
         **_NAME,
         **dict.fromkeys(("data_path", "last_exception"), str),
@@ -78,7 +79,6 @@ COLUMNS: dict[str, dict[str, type]] = {
 }
 CLICKHOUSE_COLUMNS: dict[str, dict[str, type]] = {
     **COLUMNS,
-    "dropped_tables": dict(_NAME),  # the model drops tables at once
     "clusters": {
         **dict.fromkeys(("cluster", "host_name"), str),
         **dict.fromkeys(("shard_num", "replica_num", "port", "is_local", "internal_replication"), int),

@@ -15,6 +15,7 @@ from replica.server.service.cluster_names import ClusterNames
 from replica.server.service.databases import Databases
 from replica.server.service.ddl import Ddl
 from replica.server.service.distributed_tables import DistributedTables
+from replica.server.service.drop_table import Drops
 from replica.server.service.entities import Entities
 from replica.server.service.identity import ServerConfig
 from replica.server.service.lifecycle import TableLifecycle
@@ -33,6 +34,7 @@ class Components:
     distributed: DistributedTables
     lifecycle: TableLifecycle
     ddl: Ddl
+    drops: Drops
     databases: Databases
     names: TableNames
     refreshes: Refreshes

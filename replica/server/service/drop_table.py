@@ -54,6 +54,11 @@ class Drops:
         self._removing = asyncio.Lock()
         self._problem = "the coordinator is not responding"
 
+    @property
+    def delayed(self) -> list[WithData]:
+        """The dropped tables whose znodes remain until their delay ends."""
+        return list(self._delayed.values())
+
     def begin(self, definition: WithData, *, replaced: bool = False, sync: bool = True) -> None:
         """Finish a marked drop in the background. If `replaced`, the folder is a new table's."""
         name = (definition.database, definition.table)

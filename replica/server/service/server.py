@@ -169,7 +169,7 @@ class Server:
                 components.lifecycle = TableLifecycle(
                     share, self._config, self._registry, tasks, interserver_address, components.distributed
                 )
-                drops = Drops(share, catalog, self._config.macros, tasks)
+                components.drops = drops = Drops(share, catalog, self._config.macros, tasks)
                 components.ddl = Ddl(environment, self._registry, components.lifecycle, drops)
                 components.names = TableNames(environment.disk, self._registry, components.lifecycle, drops)
                 components.refreshes = Refreshes(share, self._registry, components.ddl, components.names, tasks)

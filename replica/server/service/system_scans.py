@@ -50,6 +50,7 @@ def _asked(server: Components, paths: Sequence[str]) -> Asked:
         queries=server.queries,
         view_links=server.views.links,
         distributed=[table for _, table in sorted(server.views.distributed.items())],
+        dropped=server.drops.delayed,
         detached=[
             (definition, name in server.registry.permanently_detached)
             for name, definition in sorted(server.registry.detached.items())

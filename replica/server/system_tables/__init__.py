@@ -32,7 +32,7 @@ from replica.server.system_tables.replicas import REPLICAS
 from replica.server.system_tables.replicated_fetches import REPLICATED_FETCHES
 from replica.server.system_tables.replication_queue import REPLICATION_QUEUE
 from replica.server.system_tables.table_columns import COLUMNS
-from replica.server.system_tables.tables import DETACHED_TABLES, TABLES
+from replica.server.system_tables.tables import DETACHED_TABLES, DROPPED_TABLES, TABLES
 from replica.server.system_tables.view_refreshes import VIEW_REFRESHES
 from replica.server.system_tables.zookeeper import ZOOKEEPER
 from replica.server.system_tables.zookeeper_log import ZOOKEEPER_LOG
@@ -48,6 +48,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "databases": DATABASES,
     **ENTITY_TABLES,
     "dictionaries": DICTIONARIES,
+    "dropped_tables": DROPPED_TABLES,
     "disks": DISKS,
     "distributed_ddl_queue": DISTRIBUTED_DDL_QUEUE,
     "distribution_queue": DISTRIBUTION_QUEUE,

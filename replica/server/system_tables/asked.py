@@ -39,6 +39,7 @@ class Asked:
     system_tables: Mapping[str, SystemTable] = field(default_factory=dict)
     queries: QueryLog | None = None
     detached: Sequence[tuple[Definition, bool]] = ()  # each with whether it is permanent
+    dropped: Sequence[Definition] = ()
     refreshes: Sequence[RefreshTask] = ()
     columns: Sequence[str] | None = None  # those that the query reads; None is all
     modified: Mapping[tuple[str, str], int] = field(default_factory=dict)  # see DefinitionTimes

@@ -1,4 +1,4 @@
-"""system.tables and system.detached_tables."""
+"""system.tables, system.detached_tables and system.dropped_tables."""
 
 from __future__ import annotations
 
@@ -193,5 +193,21 @@ _DETACHED_COLUMNS = Columns.parse("""
     is_permanently UInt8
 """)
 
+
+async def _dropped_rows(asked: Asked) -> list[Row]:
+    return [
+        {"database": each.database, "table": each.table, "uuid": each.uuid, "engine": engine_name(each)}
+        for each in asked.dropped
+    ]
+
+
+_DROPPED_COLUMNS = Columns.parse("""
+    database String
+    table String
+    uuid UUID
+    engine String
+""")
+
+DROPPED_TABLES = SystemTable(_DROPPED_COLUMNS, _dropped_rows)
 TABLES = SystemTable(_COLUMNS, _rows)
 DETACHED_TABLES = SystemTable(_DETACHED_COLUMNS, _detached_rows)
