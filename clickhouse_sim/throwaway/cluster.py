@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing
 from dataclasses import replace
 from functools import partial
+from itertools import permutations
 from typing import Any, Self, TypeVar
 
 from clickhouse_sim.access.credentials import Credentials
@@ -59,6 +60,7 @@ from replica.api.errors import (
     UnknownTable,
 )
 from replica.api.fault_points import ConnectionDropped
+from replica.api.rows import Scan
 from replica.definition.metadata.settings import ServerSettings
 from replica.protocol.macros import ConfiguredNames
 from replica.protocol.plurals import listed
@@ -191,7 +193,7 @@ class ThrowawayCluster:
                         rows = list(response.rows.answer().rows)
                         progress.summary.result_rows = len(rows)
             except (UnknownTable, UnknownDatabase) as error:
-                raise type(error)(error.message + _missing_tables(service.servers)) from None
+                raise type(error)(error.message + _missing_names(service.servers)) from None
         return rows
 
     def inject(
@@ -466,18 +468,19 @@ def _url(listener: socket.socket) -> str:
     return f"http://{LOOPBACK}:{listener.getsockname()[1]}"
 
 
-def _missing_tables(servers: Servers) -> str:
-    """Return a hint if another replica has a table that the local one lacks, and otherwise an empty string."""
-    tables = {}
-    for member in servers.members():
+def _missing_names(servers: Servers) -> str:
+    """Return a hint if only some running replicas have a database or table, and otherwise an empty string."""
+    names = {}
+    for member in (servers.local(), *servers.members()):
         if member.address:
             with servers.connect(member) as replica:
-                tables[member.name] = {f"{row['database']}.{row['name']}" for row in replica.execute(ListTables())}
-    local = servers.local().name
-    for name, theirs in tables.items():
-        if missing := sorted(theirs - tables.get(local, theirs)):
+                tables = {f"{row['database']}.{row['name']}" for row in replica.execute(ListTables())}
+                databases = replica.scan(Scan("system", "databases", ["name"]))["name"].to_pylist()
+            names[member.name] = {*databases, *tables}
+    for lacking, having in permutations(names, 2):
+        if missing := sorted(names[having] - names[lacking]):
             return (
-                f"\n{local} lacks {listed(missing, _NAMED_TABLES)}, which {name} has. DDL runs on one replica unless "
-                "you write ON CLUSTER, as in CREATE TABLE t ON CLUSTER default (…)"
+                f"\n{lacking} lacks {listed(missing, _NAMED_TABLES)}, which {having} has. DDL runs on one replica "
+                "unless you write ON CLUSTER default after the name that it creates"
             )
     return ""

@@ -23,7 +23,7 @@ from clickhouse_sim.endpoints.flight.blocks import (
 from clickhouse_sim.endpoints.flight.connection import Connection
 from clickhouse_sim.endpoints.flight.rows import replies
 from clickhouse_sim.endpoints.service import Service
-from clickhouse_sim.sql.execute.implied import Logged, is_sharded
+from clickhouse_sim.sql.execute.implied import Logged, creates_replicated_table, is_sharded
 from clickhouse_sim.sql.execute.request import Client, Request, result_failure, run_request
 from clickhouse_sim.sql.execute.results import Executed, ExecutedOnCluster, PendingInsert, Result
 from clickhouse_sim.sql.execute.temporary_routing import is_temporary
@@ -46,6 +46,7 @@ from replica.api.commands import (
     FetchPartition,
     Mutate,
     OptimizeTable,
+    RenameTable,
     SyncReplica,
 )
 from replica.api.commands.entities import CreateEntities, DropEntities
@@ -195,8 +196,8 @@ class ScriptStatement(Client):
                 )
             else:
                 reason, cure = self._absence(name)
-                repeat = f"then repeat the statement with `chsim sql --replica {name}`"
-                self._note(f"{not_done} on {name}, which {reason}. Run `chsim {cure}`, {repeat}.")
+                repeat = _how_to_repeat(result.command, name)
+                self._note(f"{not_done} on {name}, which {reason}. Run `chsim {cure}`, then {repeat}.")
 
     def _absence(self, name: str) -> tuple[str, str]:
         """Return why a server was not reached, and the command that changes that."""
@@ -234,7 +235,19 @@ class _RunningServers:
         return self.servers.connect(member)
 
 
+def _how_to_repeat(command: Command, replica: str) -> str:
+    """Return the step that gives one replica the effect of a command that it has missed."""
+    if not creates_replicated_table(command):
+        return f"repeat the statement with `chsim sql --replica {replica}`"
+    repeat = "repeat the CREATE with IF NOT EXISTS"  # on all replicas, so that it takes their UUID
+    if getattr(command, "or_replace", False):
+        return f"drop the old table with `chsim sql --replica {replica}`, and {repeat} instead of OR REPLACE"
+    return repeat
+
+
 def _participle(command: Command) -> str:
+    if isinstance(command, RenameTable):
+        return "renamed"
     if isinstance(command, Definition | CreateDatabase | CreateEntities):
         return "created"
     return "dropped" if isinstance(command, DropTable | DropDatabase | DropEntities) else "altered"

@@ -19,6 +19,7 @@ from clickhouse_sim.sql.execute.database.statement import LoggedStatement
 from clickhouse_sim.sql.execute.implied import (
     CatalogChange,
     SomeServers,
+    existing_uuid,
     implied_members,
     is_for_all_shards,
     is_sharded,
@@ -264,10 +265,11 @@ class Dispatcher:
         with self._local() as replica:
             definition = step.resolve(replica)
             is_kept = definition.if_not_exists and has_table(replica, definition.database, definition.table)
-        if is_kept or not step.fill_select:
+        is_everywhere = self._implies_cluster(parsed) and not is_temporary(definition)
+        # A new replica of an existing table fetches its rows, and filling it would store them twice.
+        if is_kept or not step.fill_select or (is_everywhere and existing_uuid(definition, self._servers)):
             yield self._command(definition, parsed)
             return
-        is_everywhere = self._implies_cluster(parsed) and not is_temporary(definition)
         table = FilledTable(
             definition,
             step.fill_select,
@@ -343,6 +345,8 @@ class Dispatcher:
                 rows = replica.execute(command)
             check(rows)
             return Executed(command, rows)
+        if is_implied and isinstance(command, Definition) and not command.uuid:
+            command = replace(command, uuid=existing_uuid(command, self._servers))
         if isinstance(command, Definition | CreateReplicatedDatabase) and not command.uuid:
             command = replace(command, uuid=str(self.new_uuid()))  # the default ZooKeeper path contains it
         return run_on_members(command, members, self._servers, check)

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql.execute.results import ExecutedOnCluster, RowCheck, run_on_each
-from clickhouse_sim.sql.servers import Member, Replica, Servers
+from clickhouse_sim.sql.servers import Member, Replica, Servers, has_table
 from clickhouse_sim.sql.statements.alter.alter import is_logged
 from replica.api.commands import (
     AlterSettings,
@@ -18,12 +18,14 @@ from replica.api.commands import (
     AttachPartition,
     Command,
     CreateDatabase,
+    CreateTable,
     Definition,
     DescribeStorage,
     DropDatabase,
     DropDetached,
     DropPartition,
     DropTable,
+    Engine,
     FetchPartition,
     ListTables,
     ModifyQuery,
@@ -84,6 +86,30 @@ def implied_members(command: Command, servers: Servers) -> tuple[Command, Sequen
     if isinstance(command, AlterTable):  # the next statement may send all replicas DDL that needs the new column
         command = replace(command, wait_for_peers=True)
     return command, one_per_log(servers, *table)
+
+
+def creates_replicated_table(command: object) -> bool:
+    """Return whether a command creates a replicated table, or a view with such a table inside."""
+    table = getattr(command, "inner", None) or command
+    return isinstance(table, CreateTable) and table.engine is Engine.REPLICATED_MERGE_TREE
+
+
+def existing_uuid(definition: Definition, servers: Servers) -> str:
+    """Return the UUID with which a running server already has this replicated table, or an empty string.
+
+    The default ZooKeeper path contains the UUID. With another, a replica that has missed the first CREATE would get a
+    table of its own, which never receives the rows of the others.
+    """
+    if definition.or_replace or not creates_replicated_table(definition):
+        return ""
+    for member in servers.members():
+        if member.address:
+            with servers.connect(member) as replica:
+                if has_table(replica, definition.database, definition.table):
+                    rows = replica.scan(Scan("system", "tables", ["database", "name", "uuid"])).to_pylist()
+                    uuids = {(row["database"], row["name"]): row["uuid"] for row in rows}
+                    return str(uuids.get((definition.database, definition.table), ""))
+    return ""
 
 
 def run_on_members(

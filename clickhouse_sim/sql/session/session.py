@@ -102,9 +102,9 @@ def _check_changes(changes: Mapping[str, str], context: Context) -> None:
         return
     profile, current = context.profile.of_user, context.effective_settings
     known = {canonical_name(name): value for name, value in changes.items() if setting_type(name)}
+    check_restrictions_stay(current, known)
     if context.has_fixed_settings:
         check_unchanged(profile, current, known)
-    check_restrictions_stay(current, known)
     check_constraints(profile, current, known)
 
 

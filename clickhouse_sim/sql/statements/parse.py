@@ -90,13 +90,13 @@ def parse_script(text: str, context: Context, omitted: Container[int] = ()) -> l
             continue
         try:
             script.append(parse_statement(each, context))
+            for step in script[-1].steps:
+                context = _context_after(step, context)
         except ClickHouseError as error:
             if len(texts) == 1:
                 raise
             which = f"statement {number} of {len(texts)} ({each.beginning})"
             raise type(error)(f"{which}: {error.message}; none was run") from None
-        for step in script[-1].steps:
-            context = _context_after(step, context)
     return script
 
 

@@ -30,25 +30,22 @@ def test_a_view_without_on_cluster_misses_the_inserts_of_other_replicas(chsim_cl
 
 
 @pytest.mark.parametrize(
-    ("ddl", "query", "error", "missing"),
+    ("ddl", "then", "replica", "missing"),
     [
-        (TOTALS.format(""), "SELECT * FROM n", UnknownTable, "default.n"),
-        (TOTALS.format(""), "INSERT INTO n VALUES (1)", UnknownTable, "default.n"),
-        (
-            "CREATE DATABASE d; CREATE TABLE d.m (k UInt8) ENGINE = Memory",
-            "SELECT * FROM d.m",
-            UnknownDatabase,
-            "d.m",
-        ),
+        (TOTALS.format(""), "SELECT * FROM n", "r2", "default.n"),
+        (TOTALS.format(""), "INSERT INTO n VALUES (1)", "r2", "default.n"),
+        (TOTALS.format(""), f"ALTER TABLE n {EVERYWHERE} MODIFY COMMENT 'a'", "r1", "default.n"),
+        ("CREATE DATABASE d", "SELECT * FROM d.m", "r2", "d"),
+        ("CREATE DATABASE d", f"CREATE TABLE d.m {EVERYWHERE} (k UInt8) ENGINE = Memory", "r1", "d"),
     ],
 )
-def test_a_table_of_another_replica_is_named_with_the_clause_to_add(chsim_cluster, ddl, query, error, missing):
-    chsim_cluster.sql(ddl)
-    with pytest.raises(error, match=f"r2 lacks {missing}, which r1 has. .* ON CLUSTER default"):
-        chsim_cluster.sql(query, "r2")
+def test_a_name_of_another_replica_is_shown_with_the_clause_to_add(chsim_cluster, ddl, then, replica, missing):
     with pytest.raises(UnknownTable) as typo:
-        chsim_cluster.sql("SELECT * FROM typo", "r1")
+        chsim_cluster.sql("SELECT * FROM typo")
     assert "ON CLUSTER" not in typo.value.message
+    chsim_cluster.sql(ddl)
+    with pytest.raises((UnknownTable, UnknownDatabase), match=f"r2 lacks {missing}.* which r1 has. .* ON CLUSTER"):
+        chsim_cluster.sql(then, replica)
 
 
 def test_values_and_settings_are_those_of_a_client(chsim_cluster):
