@@ -29,7 +29,7 @@ from clickhouse_sim.sql.statements.create.functions import stored_functions
 from clickhouse_sim.sql.statements.insert.insert import InsertData
 from clickhouse_sim.sql.statements.parse import Parsed, parse_script, parse_statement
 from clickhouse_sim.sql.text.lexer import tokens
-from clickhouse_sim.sql.text.script import StatementText, is_insert, next_statement, split_script
+from clickhouse_sim.sql.text.script import StatementText, ends_at_format, is_insert, next_statement, split_script
 from replica.api.commands import BlockOutcome
 from replica.api.errors import ClickHouseError, MemoryLimitExceeded, SqlSyntaxError
 from replica.api.fault_points import ConnectionDropped, Point
@@ -235,6 +235,8 @@ def _read_statement(source: BinaryIO, settings: Mapping[str, str]) -> tuple[str,
         raise SqlSyntaxError("Empty query")
     if not data_format and any(token[0] != ";" for token in tokens(text, end)):
         raise SqlSyntaxError("Multi-statements are not allowed: send one statement in each request")
+    if data_format not in ("", "VALUES") and ends_at_format(text, end):  # ParserInsertQuery.cpp
+        raise SqlSyntaxError("You have excessive ';' symbol before data for INSERT: remove it")
     rest = head[len(text[:end].encode("utf-8", "surrogateescape")) :]
     return sql, text, io.BytesIO(rest) if len(head) <= limit else prepended(rest, source)
 

@@ -102,7 +102,14 @@ def split_script(text: str) -> list[StatementText]:
     return statements
 
 
+def ends_at_format(text: str, position: int) -> bool:
+    """Return whether a semicolon touches the name of the format, given the position from `next_statement`."""
+    return text.startswith(";", position) and not text[position - 1].isspace()
+
+
 def _end_of_data(text: str, position: int, data_format: str) -> int:
+    if ends_at_format(text, position):  # the rows come separately, as from standard input
+        return position
     if data_format == "VALUES":
         return next((token.start() for token in tokens(text, position) if token[0] == ";"), len(text))
     if "JSON" in data_format and (data := _JSON_DATA.match(text, position)):

@@ -421,3 +421,14 @@ def test_a_server_that_does_not_answer_is_unreachable(served_cluster: Any) -> No
     result = served_cluster.chsim("sql", "SELECT 1 FROM t")
     assert result.exit_code == 69
     assert "127.0.0.1:1" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("format", "data"), [("CSV", "a\nb\n"), ("TSV", "a\nb"), ("JSONEachRow", '{"s":"a"}{"s":"b"}')]
+)
+def test_a_statement_can_follow_an_insert_from_stdin(served_cluster, format, data):
+    served_cluster.records("sql", "CREATE TABLE piped (s String) ORDER BY s")
+    done = served_cluster.chsim(
+        "sql", f"INSERT INTO piped FORMAT {format}; SELECT s FROM piped ORDER BY s", stdin=data
+    )
+    assert done.stdout.splitlines()[1:] == ['{"s":"a"}', '{"s":"b"}']
