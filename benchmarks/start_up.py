@@ -51,9 +51,8 @@ _COMMANDS = (
     ("status",),
     ("parts",),
     _SELECT,
-    ("sql", "INSERT INTO t (id) VALUES (1)"),
-    ("sql", "CREATE TABLE IF NOT EXISTS m (id UInt64) ENGINE = Memory"),
 )
+_STATEMENTS = ("INSERT INTO t (id) VALUES (1)", "CREATE OR REPLACE TABLE m (id UInt64) ENGINE = Memory")
 _TESTS = f"""
 import clickhouse_connect, pytest
 
@@ -86,15 +85,16 @@ def _command_rows(folder: Path) -> list[Row]:
         chsim("sql", _CREATE)
         for command in _COMMANDS:
             words = [str(folder / word) if word in _FILES else word for word in command]
-            # The CPU time of a statement would leave out the replica's share.
-            clock, unit = (
-                (time.perf_counter, "wall") if command[0] in ("sql", "insert") else (_cpu_of_children, "CPU")
-            )
+            # The CPU time of a SELECT would leave out the replica's share.
+            clock, unit = (time.perf_counter, "wall") if command == _SELECT else (_cpu_of_children, "CPU")
             [seconds] = in_turns([partial(chsim, *words)], _ROUNDS, clock)
             rows.append(Row(f"chsim {join(command)}, {unit}", _FORM.format(seconds)))
             if "gaps.csv" in command:
                 [floor] = in_turns([partial(WORKING_TREE.python, "-c", _ENGINE_START)], _ROUNDS, clock)
                 rows.append(Row("  only its libraries and SQL engine", _FORM.format(floor)))
+        for sql in _STATEMENTS:
+            ours, select = in_turns([partial(chsim, "sql", sql), partial(chsim, *_SELECT)], _ROUNDS)
+            rows.append(compared(f"chsim {join(['sql', sql])}, wall", ours, "a SELECT", select, _FORM, False, 1.25))
     finally:
         chsim("down")
     return rows
