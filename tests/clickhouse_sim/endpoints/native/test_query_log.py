@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 from clickhouse_driver.errors import ServerException
 
 from clickhouse_sim.access.redaction import without_passwords
+from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import QueryWasCancelled
 from replica.storage.telemetry import query_log
 from replica.storage.telemetry.query_log import QueryReport
@@ -80,14 +82,14 @@ def test_other_text_stays():
     assert without_passwords(sql) == sql
 
 
-@pytest.mark.parametrize("interface", ["http", "native", "cli"])
+@pytest.mark.parametrize("interface", ["http", "native", "fixture"])
 def test_kill_query_ends_a_running_query(cluster, http, client, interface):
     def run():
         if interface == "http":
             assert http.outcome(ENDLESS)[1] == QueryWasCancelled.code
             return
         with pytest.raises((ServerException, QueryWasCancelled)) as raised:
-            (client.execute if interface == "native" else cluster.sql)(ENDLESS)
+            (client.execute if interface == "native" else partial(ThrowawayCluster.sql, cluster))(ENDLESS)
         assert raised.value.code == QueryWasCancelled.code
 
     kill = "KILL QUERY ON CLUSTER default WHERE query LIKE '%system.numbers%'"
