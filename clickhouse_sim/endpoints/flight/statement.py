@@ -1,4 +1,4 @@
-"""Run one statement of the command line, and tell the client where it ran and what became of it."""
+"""Run one statement of the command line, and report its servers and results to the client."""
 
 from __future__ import annotations
 

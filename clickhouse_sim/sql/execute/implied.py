@@ -38,7 +38,7 @@ from replica.api.commands import (
     ReplacePartition,
 )
 from replica.api.commands.entities import EntityCommand
-from replica.api.errors import NetworkError
+from replica.api.errors import NetworkError, TableAlreadyExists
 from replica.api.rows import Scan
 
 CatalogChange = (
@@ -90,26 +90,42 @@ def implied_members(command: Command, servers: Servers) -> tuple[Command, Sequen
 
 def creates_replicated_table(command: object) -> bool:
     """Return whether a command creates a replicated table, or a view with such a table inside."""
+    return _replicated_table(command) is not None
+
+
+def _replicated_table(command: object) -> CreateTable | None:
     table = getattr(command, "inner", None) or command
-    return isinstance(table, CreateTable) and table.engine is Engine.REPLICATED_MERGE_TREE
+    return table if isinstance(table, CreateTable) and table.engine is Engine.REPLICATED_MERGE_TREE else None
 
 
 def existing_uuid(definition: Definition, servers: Servers) -> str:
     """Return the UUID with which a running server already has this replicated table, or an empty string.
 
     The default ZooKeeper path contains the UUID. With another, a replica that has missed the first CREATE would get a
-    table of its own, which never receives the rows of the others.
+    table of its own, which never receives the rows of the others. But the table may instead be one whose DROP a
+    replica has missed, and joining it would bring its rows back. So this raises TableAlreadyExists without IF NOT
+    EXISTS.
     """
-    if definition.or_replace or not creates_replicated_table(definition):
+    table = _replicated_table(definition)
+    if table is None or definition.or_replace:
         return ""
-    for member in servers.members():
-        if member.address:
-            with servers.connect(member) as replica:
-                if has_table(replica, definition.database, definition.table):
-                    rows = replica.scan(Scan("system", "tables", ["database", "name", "uuid"])).to_pylist()
-                    uuids = {(row["database"], row["name"]): row["uuid"] for row in rows}
-                    return str(uuids.get((definition.database, definition.table), ""))
-    return ""
+    name, running = (definition.database, definition.table), [each for each in servers.members() if each.address]
+    having = []
+    for member in running:
+        with servers.connect(member) as replica:
+            if has_table(replica, *name):
+                having.append(member)
+    if not having:
+        return ""
+    if not definition.if_not_exists and len(having) < len(running) and "{uuid}" in table.zookeeper_path:
+        raise TableAlreadyExists(
+            f"Table {'.'.join(name)} exists only on {', '.join(each.name for each in having)}, so nothing was "
+            "created. To give the other replicas that table and its rows, add IF NOT EXISTS. For a new table, first "
+            "run DROP TABLE IF EXISTS"
+        )
+    with servers.connect(having[0]) as replica:
+        rows = replica.scan(Scan("system", "tables", ["database", "name", "uuid"])).to_pylist()
+    return next((str(row["uuid"]) for row in rows if (row["database"], row["name"]) == name), "")
 
 
 def run_on_members(
