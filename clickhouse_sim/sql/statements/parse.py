@@ -71,11 +71,6 @@ def parse_statements(text: str) -> list[Statement]:
     return [step for parsed in parse_script(text, Context()) for step in parsed.steps]
 
 
-def first_words(text: str) -> list[str]:
-    """Return the beginning of each statement, for messages."""
-    return [each.beginning for each in split_script(text)]
-
-
 def parse_script(text: str, context: Context, omitted: Container[int] = ()) -> list[Parsed]:
     """Parse all statements, each in the context that the earlier ones will leave. Raises ClickHouseError.
 

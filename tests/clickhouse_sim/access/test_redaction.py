@@ -18,7 +18,7 @@ from clickhouse_sim.ingest.partition_log.errors import PartitionLogError
 from clickhouse_sim.ingest.partition_log.opening import open_storage
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.http_server import HttpServer
-from clickhouse_sim.sql.statements.parse import first_words
+from clickhouse_sim.sql.text.script import split_script
 from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.verify.options import Options
 from replica.api.errors import ClickHouseError
@@ -406,7 +406,9 @@ def test_only_credentials_are_learned():
 
 
 def test_the_beginning_of_a_statement_has_no_part_of_a_password():
-    assert first_words("SELECT s3('u', 'id', ' hunter2 and many more words')") == ["SELECT s3('u', 'id', '[HIDDEN]')"]
+    assert [each.beginning for each in split_script("SELECT s3('u', 'id', ' hunter2 and many more words')")] == [
+        "SELECT s3('u', 'id', '[HIDDEN]')"
+    ]
 
 
 @pytest.mark.parametrize("password", ["test", "analytics_1"])

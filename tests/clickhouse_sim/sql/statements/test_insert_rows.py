@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.sql.statements.insert.insert import InsertFormat, InsertSelect, InsertValues
-from clickhouse_sim.sql.statements.parse import first_words, parse_statements
+from clickhouse_sim.sql.statements.parse import parse_statements
 from clickhouse_sim.sql.text.script import split_script
 from replica.api.commands import (
     ColumnDefinition,
@@ -154,7 +154,10 @@ def test_only_the_statement_before_the_data_has_them() -> None:
     _, statement = parse_statements(text)
     assert isinstance(statement, InsertFormat)
     assert (statement.table, statement.columns, statement.format, statement.data) == ("u", ("a",), "CSV", "'x; y\n")
-    assert first_words(text) == ["INSERT INTO t VALUES (1)", "INSERT INTO u (a) FORMAT CSV"]
+    assert [each.beginning for each in split_script(text)] == [
+        "INSERT INTO t VALUES (1)",
+        "INSERT INTO u (a) FORMAT CSV",
+    ]
 
 
 @pytest.mark.parametrize(

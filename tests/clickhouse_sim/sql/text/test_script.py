@@ -2,7 +2,7 @@
 
 import pytest
 
-from clickhouse_sim.sql.statements.parse import first_words, parse_statements
+from clickhouse_sim.sql.statements.parse import parse_statements
 from clickhouse_sim.sql.text.script import split_script, substitute
 from replica.api.errors import SqlSyntaxError, UnknownQueryParameter
 
@@ -41,7 +41,10 @@ def test_an_unclosed_quote_or_comment_is_located(opening):
 
 def test_first_words():
     text = "INSERT INTO t VALUES (1); INSERT INTO u (a) FORMAT CSV\n'x; y\n"
-    assert first_words(text) == ["INSERT INTO t VALUES (1)", "INSERT INTO u (a) FORMAT CSV"]
+    assert [each.beginning for each in split_script(text)] == [
+        "INSERT INTO t VALUES (1)",
+        "INSERT INTO u (a) FORMAT CSV",
+    ]
 
 
 def test_parameter_values_stay_values():
