@@ -18,12 +18,16 @@ PROGRAM, COORDINATOR = "program", "coordinator"  # the actors of a step, besides
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """`kind` is a stable name for programs. With `may_be_lease`, the source may still deliver the lost rows."""
+    """`kind` is a stable name for programs. With `may_be_lease`, the source may still deliver the lost rows.
+
+    `statement` is the number, in the run without faults, of the one that a reviewer should look at, or 0.
+    """
 
     kind: str
     explanation: str
     remedy: str
     may_be_lease: bool = False
+    statement: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +68,22 @@ class Difference:
         if listed:
             return f"{table}: {rows}, and {totals}"
         return f"{table}: {totals} of {counted(self.found, 'row')}"
+
+
+@dataclass(frozen=True, slots=True)
+class TableChange:
+    """What a migration does to a table without faults. `before` and `after` count its rows, if it exists then.
+
+    With `is_same`, it has the same rows as before in the columns that it has kept. `dropped_columns` are those that
+    had values. A view's target `lacks` so many of the rows that its views would give.
+    """
+
+    table: str
+    before: int | None
+    after: int | None
+    is_same: bool = False
+    dropped_columns: tuple[str, ...] = ()
+    lacks: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,6 +268,7 @@ class Report:
     services: list[Service] = field(default_factory=list)
     why_unwatched: str = ""  # completes "because", if `services` may lack some
     live_tables: list[str] = field(default_factory=list)  # those into which another client inserted
+    changes: list[TableChange] = field(default_factory=list)  # empty unless the run without faults is a migration
 
     @property
     def verdict(self) -> Verdict:

@@ -18,6 +18,7 @@ from clickhouse_sim.verify.report import (
     Service,
     Split,
     StatementSummary,
+    TableChange,
     VariantRuns,
 )
 from clickhouse_sim.verify.reports.text_report import report_lines
@@ -54,6 +55,7 @@ def _report(record: dict[str, Any]) -> Report:
     report.coverage = [from_record(Cells, each) for each in record.get("coverage", ())]
     report.variants = [from_record(VariantRuns, variant) for variant in record.get("variants", ())]
     report.services = [from_record(Service, service) for service in record.get("services", ())]
+    report.changes = [from_record(TableChange, change) for change in record.get("changes", ())]
     if split := record.get("split"):
         report.split = from_record(Split, split)
         if not all(type(split[key]) is int for key in ("part", "parts", "promoted")):
