@@ -73,7 +73,7 @@ def schema_profile(profile: Profile) -> Profile:
 
     As settings, the permissions also reach the tasks of ON CLUSTER.
     """
-    permissions = dict.fromkeys((*SUSPICIOUS_TYPES, SYNCHRONOUS_DROP), "1")
+    permissions = dict.fromkeys((*SUSPICIOUS_TYPES, SYNCHRONOUS_DROP, "allow_materialized_view_with_bad_select"), "1")
     return replace(profile, settings={**profile.settings, **permissions}, is_stored=True)
 
 

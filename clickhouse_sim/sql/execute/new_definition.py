@@ -21,6 +21,7 @@ from replica.api.commands import (
     MergingMode,
 )
 from replica.api.errors import BadArguments
+from replica.definition.metadata.alter_actions import refuse_invoker
 from replica.definition.metadata.distributed import distributed_engine
 from replica.definition.metadata.releases import CHECKED_DIMENSIONS, is_before
 from replica.definition.metadata.shadow_table import ALLOW_DIMENSIONS, normalised
@@ -40,6 +41,7 @@ def check_definition(definition: Definition, parsed: Parsed, server: Replica, *,
         with as_engine_argument():
             check_cluster(distributed_engine(definition.engine_full).cluster, server)
     elif isinstance(definition, CreateView):
+        refuse_invoker(parsed.tree)
         if not isinstance(definition, CreateRefreshableView):
             check_view_select(parse(definition.select))
         if isinstance(definition.inner, CreateTable):

@@ -19,6 +19,8 @@ def column_roles(mode: str, arguments: Sequence[str], keys: str, types: Mapping[
     `arguments` are the columns that the engine names. `keys` is the text of the sorting and partition keys.
     """
     key = tuple(column for column in types if mentions(keys, column))
+    if mode == MergingMode.COALESCING and any(map(_FUNCTION.match, types.values())):
+        mode = MergingMode.AGGREGATING  # it merges states in the same way, and a duplicate changes no other column
     if mode not in (MergingMode.SUMMING, MergingMode.AGGREGATING):
         return Roles(sign=arguments[0] if mode.endswith(MergingMode.COLLAPSING) else "", key=key)
 

@@ -60,6 +60,12 @@ class MergingMode(StrEnum):
     AGGREGATING = "Aggregating"
     COLLAPSING = "Collapsing"
     VERSIONED_COLLAPSING = "VersionedCollapsing"
+    COALESCING = "Coalescing"
+
+    @property
+    def lists_columns(self) -> bool:
+        """Whether the engine's one argument is a list of the columns that it combines."""
+        return self in (MergingMode.SUMMING, MergingMode.COALESCING)
 
 
 class Engine(StrEnum):
@@ -144,7 +150,7 @@ DECLARED_ENGINES = frozenset(
         *("Elasticsearch", "YTsaurus", "ArrowFlight", "ArrowStream", "ExternalDistributed", "Remote", "RemoteSecure"),
         *("Buffer", "EmbeddedRocksDB", "TimeSeries", "Executable", "ExecutablePool", "QueryRunner", DICTIONARY_TABLE),
         *("GenerateRandom", "FuzzJSON", "FuzzQuery", "Loop", "Obfuscate"),
-        *(f"{kind}{mode}MergeTree" for kind in ("", "Replicated") for mode in ("Coalescing", "Graphite")),
+        *("GraphiteMergeTree", "ReplicatedGraphiteMergeTree"),
     )
 )
 """ClickHouse's table engines that the model lacks. Such a table is stored and shown, and every use is refused."""
@@ -179,7 +185,8 @@ class CreateSpecialTable(CreateMemoryTable):
 
     @property
     def is_declared(self) -> bool:
-        return self.engine in DECLARED_ENGINES
+        # Release 0.8.0 stored a CoalescingMergeTree table as a declared one.
+        return self.engine in DECLARED_ENGINES or self.engine.endswith("CoalescingMergeTree")
 
 
 TableDefinition = CreateTable | CreateSpecialTable | CreateMemoryTable
@@ -209,7 +216,7 @@ class CreateView:
     comment: str = ""
     or_replace: bool = False
     must_exist: bool = False
-    ignores_extra_columns: bool = False  # those that `select` returns and the target lacks
+    ignores_extra_columns: bool = False  # those that the target lacks; with `columns`, any flaw of `select`
 
 
 @dataclass(frozen=True, slots=True)

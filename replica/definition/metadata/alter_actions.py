@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from replica.api.commands import AlterSettings
-from replica.api.errors import BadArguments
+from replica.api.errors import BadArguments, error_class
 from replica.definition.sql_engine.syntax import Node, children, parse, settings_of
+
+SQL_SECURITY = "MODIFY_SQL_SECURITY"
 
 _SETTINGS = ("MODIFY_SETTING", "RESET_SETTING")
 _KINDS = frozenset(
     (
         *_SETTINGS,
         *(f"{verb}_COLUMN" for verb in ("ADD", "DROP", "MODIFY", "RENAME", "COMMENT")),
-        *(f"MODIFY_{clause}" for clause in ("ORDER_BY", "SAMPLE_BY", "TTL", "COMMENT")),
+        *(f"MODIFY_{clause}" for clause in ("ORDER_BY", "SAMPLE_BY", "TTL", "COMMENT", "SQL_SECURITY")),
         *(f"REMOVE_{clause}" for clause in ("SAMPLE_BY", "TTL")),
         *(
             f"{verb}_{element}"
@@ -41,11 +43,19 @@ def changes_settings(action: Node) -> bool:
 
 
 def is_local(action: Node) -> bool:
-    """Whether the action changes only settings or comments, which are not replicated."""
+    """Whether the action changes only settings, comments or a view's definer, which are not replicated."""
     if action["command_type"] == "MODIFY_COLUMN":
         moves = action.get("first") or "column" in action
         return "comment" in action["col_decl"] and not moves and action["col_decl"].keys().isdisjoint(_PROPERTIES)
-    return action["command_type"] in (*_SETTINGS, "COMMENT_COLUMN", "MODIFY_COMMENT")
+    return action["command_type"] in (*_SETTINGS, "COMMENT_COLUMN", "MODIFY_COMMENT", SQL_SECURITY)
+
+
+def refuse_invoker(statement: Node) -> None:
+    """Refuse SQL SECURITY INVOKER in the CREATE of a materialized view, or in an action of its ALTER."""
+    if statement.get("sql_security", {}).get("security_type") == "INVOKER":
+        raise error_class(397, "QUERY_IS_NOT_SUPPORTED_IN_MATERIALIZED_VIEW")(
+            "SQL SECURITY INVOKER can't be specified for MATERIALIZED VIEW: use DEFINER or NONE"
+        )
 
 
 def settings_change(action: Node, database: str, table: str) -> AlterSettings:

@@ -18,7 +18,6 @@ from replica.api.commands import (
     Definition,
     Engine,
     Index,
-    MergingMode,
     TableDefinition,
 )
 from replica.protocol.quoting import backquote, backquote_if_needed, string_literal
@@ -42,16 +41,16 @@ def comment_clause(comment: str) -> str:
 
 def column_text(column: ColumnDefinition) -> str:
     default = "" if column.default is None else f"{column.default_kind} {column.default}"
-    return words(
-        backquote(column.name),
-        column.type,
-        "EPHEMERAL" if _IMPLICIT_EPHEMERAL.fullmatch(default) else default,
-        comment_clause(column.comment),
+    storage = words(
         column.codec,
         column.statistics,
         column.ttl and f"TTL {column.ttl}",
         column.settings and f"SETTINGS ({column.settings})",
     )
+    # Right after a bare EPHEMERAL, the parser would take CODEC(…) for its expression.
+    if _IMPLICIT_EPHEMERAL.fullmatch(default) and (column.comment or not storage):
+        default = "EPHEMERAL"
+    return words(backquote(column.name), column.type, default, comment_clause(column.comment), storage)
 
 
 def index_text(index: Index) -> str:
@@ -114,7 +113,7 @@ def engine_full(definition: Definition) -> str:
 
 def _merge_tree(table: CreateTable) -> str:
     arguments = list(map(backquote_if_needed, table.merging_columns))
-    if table.merging_mode is MergingMode.SUMMING and len(arguments) > 1:
+    if table.merging_mode.lists_columns and len(arguments) > 1:
         arguments = [f"({', '.join(arguments)})"]
     if table.engine is not Engine.MERGE_TREE:
         arguments = [string_literal(table.zookeeper_path), string_literal(table.replica_name), *arguments]

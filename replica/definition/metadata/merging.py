@@ -14,6 +14,7 @@ _NUMBERS = {
     MergingMode.AGGREGATING: 3,
     MergingMode.REPLACING: 5,
     MergingMode.VERSIONED_COLLAPSING: 7,
+    MergingMode.COALESCING: 8,
 }
 COPY_SETTINGS = {
     "max_bytes_to_merge_at_max_space_in_pool": "0",
@@ -47,7 +48,7 @@ class Merging:
         allowed = {name: text for name, text in definition.settings.items() if name.startswith("allow_")}
         engine = engine_full(replace(definition, engine=Engine.MERGE_TREE, ttl="", settings=allowed | COPY_SETTINGS))
         first, second, *_ = (*definition.merging_columns, "", "")
-        if mode is MergingMode.SUMMING:
+        if mode.lists_columns:
             return Merging(mode, engine, summed=definition.merging_columns)
         if mode is MergingMode.REPLACING:
             return Merging(mode, engine, version=first, is_deleted=second)

@@ -155,7 +155,7 @@ def _merging_columns(engine: str, mode: MergingMode, arguments: list[Node]) -> t
             "no arguments" if engine == Engine.MERGE_TREE else "two strings, a path and a replica name, or neither"
         )
         raise NumberOfArgumentsDoesntMatch(f"{engine} takes {takes}. Use PARTITION BY and ORDER BY for the keys")
-    if mode is MergingMode.SUMMING and arguments:
+    if mode.lists_columns and arguments:
         if len(arguments) > 1:
             raise NumberOfArgumentsDoesntMatch(f"{engine} takes one list of columns: put them in parentheses")
         if (arguments[0]["type"], arguments[0].get("name")) == ("Function", "tuple"):

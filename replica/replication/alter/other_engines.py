@@ -15,7 +15,13 @@ from replica.api.commands import (
     CreateView,
 )
 from replica.api.errors import NotImplementedInModel, UnknownIdentifier
-from replica.definition.metadata.alter_actions import changes_settings, former_names, is_local
+from replica.definition.metadata.alter_actions import (
+    SQL_SECURITY,
+    changes_settings,
+    former_names,
+    is_local,
+    refuse_invoker,
+)
 from replica.definition.metadata.clauses import engine_name
 from replica.definition.metadata.table_structure import compile_schema
 from replica.definition.sql_engine.syntax import Node, children, parse, walk
@@ -43,12 +49,19 @@ def altered_memory(
 
 
 def altered_description(old: Described, command: AlterTable) -> Described:
-    """Change the columns of a Distributed table, or the comments of a view. Raises as `altered_memory`."""
+    """Change the columns of a Distributed table, or the comments of a view. Raises as `altered_memory`.
+
+    The SQL SECURITY of a view has no effect, because nothing checks a right.
+    """
     actions = actions_of(command)
     for action in actions:
+        if isinstance(old, CreateView):
+            refuse_invoker(action)
         of_column = isinstance(old, CreateDistributed) and action["command_type"].endswith("_COLUMN")
         if changes_settings(action) or not (of_column or is_local(action)):
             raise _unsupported(action, old)
+    if not isinstance(old, CreateDistributed):
+        actions = [each for each in actions if each["command_type"] != SQL_SECURITY]
     stand_in = CreateMemoryTable(old.database, old.table, old.columns, comment=old.comment)
     new, _ = applied(stand_in, actions, command.settings)
     if isinstance(old, CreateDistributed):

@@ -9,6 +9,7 @@ from typing import TypeVar
 from replica.api.commands import AlterTable, CreateTable, TableDefinition
 from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.definition.metadata.alter_actions import (
+    SQL_SECURITY,
     changes_definition,
     changes_settings,
     former_names,
@@ -76,6 +77,8 @@ def actions_of(command: AlterTable) -> list[Node]:
 
 def applied(definition: _T, actions: Sequence[Node], settings: Mapping[str, str]) -> tuple[_T, tuple[str, ...]]:
     """Return the definition after the actions, and the commands of their mutation."""
+    if any(each["command_type"] == SQL_SECURITY for each in actions):
+        raise NotImplementedInModel(f"MODIFY SQL SECURITY needs a view, but {definition.table} is a table")
     statement = f"ALTER TABLE {SHADOW} {', '.join(map(to_sql, actions))}" if actions else ""
     return run_on_shadow(definition, statement, settings)
 

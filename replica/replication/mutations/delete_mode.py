@@ -13,7 +13,7 @@ from replica.api.errors import SupportIsDisabled
 
 DELETE_SETTINGS = ("lightweight_delete_mode", "enable_lightweight_update")
 
-_PATCHED_MODES = ("", "Replacing", "Collapsing", "VersionedCollapsing")
+_PATCHED_MODES = ("", "Replacing", "Coalescing", "Collapsing", "VersionedCollapsing")
 _BLOCK_COLUMNS = ("enable_block_number_column", "enable_block_offset_column")
 _OFF = ("0", "false")
 

@@ -18,6 +18,7 @@ from replica.cluster.distributed.table import DistributedTable
 from replica.definition.expression.conversion import converted
 from replica.definition.expression.defaults import with_columns
 from replica.definition.sql_engine.syntax import Node
+from replica.protocol.quoting import backquote
 from replica.replication.state.listed_parts import KEY_PREFIX, listed_parts, scan_listed
 from replica.replication.state.memory import MemoryTable
 from replica.replication.state.partition_pruning import can_prune, pruned_partitions
@@ -125,7 +126,8 @@ class Reads:
                 raise TooDeepRecursion(f"View {'.'.join(name)} reads itself: drop or replace it")
             others = await self.snapshots(view.joined, (*trail, name), sequential=sequential)
             empty = schema.stored.arrow_schema.empty_table()
-            select = partial(self._views.engine.select, view.select, name, empty, schema, schema, others)
+            picked = f"SELECT {', '.join(map(backquote, columns or schema.names[:1]))} FROM ({view.select})"
+            select = partial(self._views.engine.select, picked, name, empty, schema, schema, others)
             rows = await self._workers.run("scan", lambda: conform(select(), schema))
         elif isinstance(table := self._views.storage(name), SpecialTable):
             if name in trail:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import partial
 
@@ -40,9 +40,14 @@ from replica.server.engines.refresh_target import check_target
 from replica.server.engines.views import Name, Views
 from replica.storage.runtime.environment import OtherTables, Workers
 
+_ONE_COLUMN = TableSchema((Column("dummy", parse_type("UInt8")),))  # as in system.one
 
-async def checked(definition: Dependent, views: Views, workers: Workers) -> Dependent:
-    """Return the definition with any omitted columns filled in. Raises ClickHouseError."""
+
+async def checked(definition: Dependent, views: Views, workers: Workers, *, converts: bool = True) -> Dependent:
+    """Return the definition with any omitted columns filled in. Raises ClickHouseError.
+
+    Without `converts`, the types that a materialized view selects need not fit its target.
+    """
     name = (definition.database, definition.table)
     if isinstance(definition, CreatePlainView):
         if name in _all_read(definition.joined, views):
@@ -53,7 +58,7 @@ async def checked(definition: Dependent, views: Views, workers: Workers) -> Depe
         raise BadArguments(f"Table {'.'.join(name)} cannot refer to itself")
     match definition, views.get(target):
         case CreateView() as view, _:
-            return await _checked_view(view, views, workers)
+            return await _checked_view(view, views, workers, converts)
         case CreateDistributed(columns=()) as table, _:
             return replace(table, columns=tuple(replace(each, ttl="") for each in views.columns(target)))
         case CreateAlias(), CreateAlias():
@@ -109,7 +114,7 @@ def _all_read(names: tuple[Name, ...], views: Views) -> list[Name]:
     return found
 
 
-async def _checked_view(view: CreateView, views: Views, workers: Workers) -> CreateView:
+async def _checked_view(view: CreateView, views: Views, workers: Workers, converts: bool) -> CreateView:
     engine, source = views.engine, source_of(view)
     if _never_runs(view, views):
         return replace(view, columns=view.columns or _target_columns(view, views))
@@ -120,7 +125,7 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
         check_target(view, views)
         # An aggregate of no rows may fail, so the SELECT must not run.
         source, text = view.no_source, f"SELECT * FROM ({view.select}) LIMIT 0"
-        source_schema = TableSchema.from_definitions([ColumnDefinition("dummy", "UInt8")])
+        source_schema = _ONE_COLUMN
     elif not view.source_table:
         raise NotImplementedInModel("The SELECT of a materialized view must read a table: use CREATE VIEW instead")
     elif source in _all_read(view.joined, views):
@@ -128,6 +133,8 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
             f"A materialized view cannot read its source {'.'.join(source)} through another view, which would lack "
             "the inserted rows: read a table that another materialized view fills"
         )
+    elif view.ignores_extra_columns and view.columns:
+        return view  # as in a dump, whose view may have outlived a column or a table
     else:
         text = view.select
         source_schema = with_queue_columns(views.storage_schema(source), engine_name(views.definition(source)))
@@ -138,9 +145,31 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
     else:
         target = await workers.run("compile table", partial(compile_schema, view.inner))
     others = {name: views.empty_snapshot(name) for name in view.joined}
-    select = partial(engine.select, text, source, _no_rows(source_schema), source_schema, target)
-    columns = await workers.run("check view", lambda: _columns(view, select(others).schema, target))
+    select = partial(engine.select, text, source, _no_rows(source_schema), source_schema, others=others)
+    columns = await workers.run("check view", partial(_selected_columns, view, select, target, converts))
     return replace(view, columns=view.columns or columns)
+
+
+def _selected_columns(
+    view: CreateView, select: Callable[[TableSchema], pa.Table], target: TableSchema, converts: bool
+) -> tuple[ColumnDefinition, ...]:
+    """Return the columns of the SELECT, which `select` converts to the types of a target.
+
+    ClickHouse prepares these conversions without running them, so that of an aggregate state fails only in an insert
+    (InterpreterCreateQuery.cpp, `validateMaterializedViewColumnsAndEngine`).
+    """
+    try:
+        return _columns(view, select(target).schema, target)
+    except ClickHouseError:
+        own = _own_types(select(_ONE_COLUMN).schema)
+    unconverted = {name for name, text in own.items() if not converts or text.startswith("AggregateFunction(")}
+    columns = (Column(c.name, parse_type(own[c.name])) if c.name in unconverted else c for c in target.columns)
+    target = TableSchema(tuple(columns))
+    return _columns(view, select(target).schema, target)
+
+
+def _own_types(selected: pa.Schema) -> dict[str, str]:
+    return {name.decode(): text.decode() for name, text in (selected.metadata or {}).items()}
 
 
 def _never_runs(view: CreateView, views: Views) -> bool:
@@ -159,7 +188,7 @@ def _target_columns(view: CreateView, views: Views) -> tuple[ColumnDefinition, .
 
 
 def _columns(view: CreateView, selected: pa.Schema, target: TableSchema) -> tuple[ColumnDefinition, ...]:
-    own_types = selected.metadata or {}
+    own_types = _own_types(selected)
     if view.ignores_extra_columns and (known := [each for each in selected if each.name in target]):
         selected = pa.schema(known)
     for name in selected.names:
@@ -172,8 +201,7 @@ def _columns(view: CreateView, selected: pa.Schema, target: TableSchema) -> tupl
     # A column without chunks would not be converted, so a wrong type would pass.
     conform(pa.table([pa.chunked_array([pa.array([], each.type)]) for each in selected], schema=selected), target)
     return tuple(
-        ColumnDefinition(name, _shown_type(own_types.get(name.encode(), b"").decode(), target.column(name)))
-        for name in selected.names
+        ColumnDefinition(name, _shown_type(own_types.get(name, ""), target.column(name))) for name in selected.names
     )
 
 

@@ -112,7 +112,7 @@ class Alters:
             # An inner table exists by now and may have been altered, so it is checked like a TO table.
             # Only a TO table may get a selected column later (StorageMaterializedView.cpp, `alter`).
             unchecked = replace(new, columns=(), inner=None, ignores_extra_columns=old.inner is None)
-            selected = await checked(unchecked, self._views, self._workers)
+            selected = await checked(unchecked, self._views, self._workers, converts=False)
             assert isinstance(selected, CreateView)
             await to_the_end(self._describe(replace(new, columns=selected.columns)))
             self._views.links.modified.add(new.uuid)

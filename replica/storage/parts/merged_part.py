@@ -71,7 +71,7 @@ def merged_image(
 def _left_absent(structure: TableStructure, task: MergeTask, files: Sequence[PartFiles]) -> set[str]:
     """Return the columns without a default that no source has and that the merge does not need."""
     schema = structure.schema
-    if structure.merging.mode in (MergingMode.SUMMING, MergingMode.AGGREGATING):
+    if structure.merging.mode in (MergingMode.SUMMING, MergingMode.AGGREGATING, MergingMode.COALESCING):
         return set()
     absent = set.intersection(*(absent_columns(each, schema) for each in files))
     needed = {name for key in structure.sorting_key.expressions for name in key.columns}

@@ -101,6 +101,9 @@ class DerivedCreate:
             for each in _ambiguous_names(tree, self.context):
                 if (each.name.database, each.name.table) in existing:
                     each.replace(identifier(each.name.database, each.name.table))
+            is_view = tree.get("is_ordinary_view") or tree.get("is_materialized_view")
+            if is_view and children(tree.get("columns_list", {}), "columns"):
+                return _as_declared(tree, self.context)
             selected = select_columns(to_sql(tree["select"]), self.context, server)
             if tree.get("is_ordinary_view"):
                 return _with_options(parse_plain_view(tree, self.context, tuple(selected)), tree)
@@ -110,10 +113,13 @@ class DerivedCreate:
 
     def as_declared(self) -> Definition:
         """Return the definition of a statement that a server has written with all columns, reading no table."""
-        tree = copied(self.tree)
-        if tree.get("is_ordinary_view"):
-            return _with_options(parse_plain_view(tree, self.context, columns_of(tree)), tree)
-        return _definition(tree, self.context)
+        return _as_declared(copied(self.tree), self.context)
+
+
+def _as_declared(tree: Node, context: Context) -> Definition:
+    if tree.get("is_ordinary_view"):
+        return _with_options(parse_plain_view(tree, context), tree)
+    return _definition(tree, context)
 
 
 def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | DerivedCreate:
@@ -187,7 +193,7 @@ def _reads_unknown_structure(tree: Node, context: Context, server: Replica) -> b
 def _unanalyzed(tree: Node, context: Context) -> Definition:
     """Return a view whose SELECT can never run, with the columns that it lists."""
     if tree.get("is_ordinary_view"):
-        return _with_options(parse_plain_view(tree, context, columns_of(tree) or UNKNOWN_COLUMNS), tree)
+        return _with_options(parse_plain_view(tree, context, UNKNOWN_COLUMNS), tree)
     if not columns_of(tree) and target_of(tree, context) is None:
         set_columns(tree, UNKNOWN_COLUMNS)
         # The keys of its own engine would name unknown columns.

@@ -6,11 +6,10 @@ from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.statements.create.tables import fold_arguments, parse_storing_table
 from clickhouse_sim.sql.text.references import table_references
 from replica.api.commands import ColumnDefinition, CreateMemoryTable, CreatePlainView, CreateView
-from replica.api.errors import BadArguments, NotImplementedInModel, ThereIsNoColumn, error_class
+from replica.api.errors import BadArguments, NotImplementedInModel, error_class
 from replica.definition.metadata.shadow_table import normalised
 from replica.definition.metadata.table_syntax import columns_of
 from replica.definition.sql_engine.syntax import Node, children, to_sql
-from replica.protocol.quoting import backquote, string_literal
 
 _NotSupportedInView = error_class(397, "QUERY_IS_NOT_SUPPORTED_IN_MATERIALIZED_VIEW")
 
@@ -39,16 +38,13 @@ def source_tables(tree: Node, context: Context) -> tuple[tuple[str, str], ...]:
     return tables or (("", ""),)
 
 
-def parse_plain_view(tree: Node, context: Context, selected: tuple[ColumnDefinition, ...]) -> CreatePlainView:
-    """Return a view whose SELECT has the columns `selected`. A column list picks and converts them by name."""
-    select, columns = to_sql(tree["select"]), _declared(tree, context) or selected
-    types = {each.name: each.type for each in selected}
-    if missing := [each.name for each in columns if each.name not in types]:
-        raise ThereIsNoColumn(f"The SELECT of the view has no column {missing[0]}: name one with AS")
-    if [(each.name, each.type) for each in columns] != list(types.items()):
-        casts = (f"CAST({backquote(c.name)}, {string_literal(c.type)}) AS {backquote(c.name)}" for c in columns)
-        select = f"SELECT {', '.join(casts)} FROM ({select})"
-    return CreatePlainView(*context.table_of(tree), select, columns, _tables(tree, context))
+def parse_plain_view(tree: Node, context: Context, selected: tuple[ColumnDefinition, ...] = ()) -> CreatePlainView:
+    """Return a view with the columns that it lists, or else with those `selected` by its query.
+
+    A list is not compared with the query. Each read picks the columns that it needs by name, and converts them.
+    """
+    columns = _declared(tree, context) or selected
+    return CreatePlainView(*context.table_of(tree), to_sql(tree["select"]), columns, _tables(tree, context))
 
 
 def target_of(tree: Node, context: Context) -> tuple[str, str] | None:

@@ -21,7 +21,7 @@ ENGINES = [
     "ENGINE = Buffer(currentDatabase(), berth, 1, 1, 1, 1, 1, 1, 1)",
     "ENGINE = File(CSV) SETTINGS format_schema = 'a:b'",
     "ENGINE = Dictionary(names)",
-    "ENGINE = ReplicatedCoalescingMergeTree ORDER BY id",
+    "ENGINE = ReplicatedGraphiteMergeTree('/t', 'r', 'rollup') ORDER BY id",
     "AS remote('h.invalid', d.t, 'u', 'hunter2')",
 ]
 

@@ -1,0 +1,161 @@
+"""Definitions that a history of migrations leaves behind, and that ClickHouse 26.11 accepts."""
+
+import pytest
+
+from clickhouse_sim.verify.reading.column_roles import column_roles
+from replica.api.errors import (
+    ClickHouseError,
+    IllegalTypeOfArgument,
+    NotImplementedInModel,
+    UnknownIdentifier,
+    UnknownTable,
+)
+from tests.support.cluster import Cluster
+from tests.support.sql_session import SqlSession
+
+PAGES = (
+    "CREATE TABLE visits (page String, visitor UUID) ORDER BY page",
+    "CREATE TABLE pages (page String, n SimpleAggregateFunction(sum, UInt64)) ENGINE = AggregatingMergeTree "
+    "ORDER BY page",
+    "CREATE MATERIALIZED VIEW pages_mv TO pages AS SELECT page, count() AS n FROM visits GROUP BY page",
+)
+VISIT = "INSERT INTO visits VALUES ('home', '00000000-0000-4000-8000-000000000001')"
+
+
+async def session(cluster: Cluster, *statements: str) -> SqlSession:
+    sql = SqlSession((await cluster.start("r1")).server)
+    for statement in statements:
+        await sql(statement)
+    return sql
+
+
+@pytest.mark.parametrize("engine", ["MergeTree", "ReplicatedMergeTree('/spans', 'r1')"])
+async def test_an_ephemeral_column_may_have_a_codec(cluster: Cluster, engine: str) -> None:
+    column = "String EPHEMERAL defaultValueOfTypeName('String') CODEC(ZSTD(1))"
+    sql = await session(
+        cluster,
+        f"CREATE TABLE spans (id UInt64, first {column}) ENGINE = {engine} ORDER BY id",
+        f"ALTER TABLE spans ADD COLUMN raw {column}",
+        "ALTER TABLE spans ADD COLUMN size UInt64 DEFAULT length(raw)",
+        "INSERT INTO spans (id, raw) VALUES (1, 'abc')",
+    )
+    assert await sql("SELECT * FROM spans") == "1\t3\n"
+    assert f"`raw` {column}" in await sql("SHOW CREATE TABLE spans FORMAT TSVRaw")
+
+
+async def test_the_columns_of_a_view_are_checked_only_when_they_are_read(cluster: Cluster) -> None:
+    sql = await session(
+        cluster,
+        "CREATE TABLE visits (a UInt8) ORDER BY a",
+        "CREATE VIEW all_visits (a String, b UInt8) AS SELECT * FROM visits",
+        "CREATE VIEW orphan (a UInt8) AS SELECT a FROM dropped",
+        "INSERT INTO visits VALUES (1)",
+    )
+    assert await sql("SELECT a, toTypeName(a) FROM all_visits") == "1\tString\n"
+    with pytest.raises(UnknownIdentifier):
+        await sql("SELECT * FROM all_visits")
+    with pytest.raises(UnknownTable):
+        await sql("SELECT * FROM orphan")
+    await sql("ALTER TABLE visits ADD COLUMN b UInt8 DEFAULT 7, ADD COLUMN c UInt8")
+    assert await sql("SELECT * FROM all_visits") == "1\t7\n"
+    await sql("CREATE TABLE pings (k UInt8) ENGINE = Null")
+    await sql("CREATE MATERIALIZED VIEW joined ENGINE = Memory AS SELECT a, b FROM pings, all_visits")
+    await sql("INSERT INTO pings VALUES (1)")
+    assert await sql("SELECT * FROM joined") == "1\t7\n"
+
+
+@pytest.mark.parametrize(
+    "view",
+    [
+        "TO pages (page String) AS SELECT dropped AS page FROM visits",
+        "TO pages (page String) AS SELECT page FROM visits, dropped",
+        "TO dropped (page String) AS SELECT page FROM visits",
+    ],
+)
+async def test_a_stale_materialized_view_needs_a_setting_and_breaks_inserts(cluster: Cluster, view: str) -> None:
+    sql = await session(cluster, *PAGES)
+    with pytest.raises(ClickHouseError, match="dropped"):
+        await sql(f"CREATE MATERIALIZED VIEW stale {view}")
+    await sql("SET allow_materialized_view_with_bad_select = 1")
+    await sql(f"CREATE MATERIALIZED VIEW stale {view}")
+    with pytest.raises(ClickHouseError, match="dropped"):
+        await sql(VISIT)
+
+
+async def test_only_a_view_has_sql_security(cluster: Cluster) -> None:
+    sql = await session(
+        cluster,
+        *PAGES,
+        "CREATE VIEW plain AS SELECT page FROM pages",
+        "ALTER TABLE pages_mv MODIFY SQL SECURITY DEFINER DEFINER = CURRENT_USER",
+        "ALTER TABLE plain MODIFY SQL SECURITY INVOKER, MODIFY COMMENT 'kept'",
+        VISIT,
+    )
+    assert await sql("SELECT * FROM plain") == "home\n"
+    assert await sql("SELECT comment FROM system.tables WHERE name = 'plain'") == "kept\n"
+    with pytest.raises(NotImplementedInModel):
+        await sql("ALTER TABLE pages MODIFY SQL SECURITY DEFINER")
+    for statement in (
+        "ALTER TABLE pages_mv MODIFY SQL SECURITY INVOKER",
+        "CREATE MATERIALIZED VIEW other TO pages SQL SECURITY INVOKER AS SELECT page FROM visits",
+    ):
+        with pytest.raises(ClickHouseError, match="INVOKER can't be specified"):
+            await sql(statement)
+
+
+@pytest.mark.parametrize(
+    ("statement", "value"),
+    [
+        ("ALTER TABLE pages_mv MODIFY QUERY", "uniqState(visitor)"),
+        ("ALTER TABLE pages_mv MODIFY QUERY", "[1]"),
+        ("CREATE MATERIALIZED VIEW other TO pages AS", "uniqState(visitor)"),
+    ],
+)
+async def test_a_type_that_misses_the_target_fails_in_the_insert(
+    cluster: Cluster, statement: str, value: str
+) -> None:
+    sql = await session(cluster, *PAGES, f"{statement} SELECT page, {value} AS n FROM visits GROUP BY page")
+    with pytest.raises(IllegalTypeOfArgument):
+        await sql(VISIT)
+    assert await sql("SELECT count() FROM visits") == "1\n"
+
+
+async def test_a_new_view_cannot_select_an_array_into_a_number(cluster: Cluster) -> None:
+    sql = await session(cluster, *PAGES)
+    with pytest.raises(IllegalTypeOfArgument):
+        await sql("CREATE MATERIALIZED VIEW other TO pages AS SELECT page, [1] AS n FROM visits")
+
+
+@pytest.mark.parametrize(
+    ("engine", "last"),
+    [
+        ("CoalescingMergeTree", "6"),
+        ("ReplicatedCoalescingMergeTree('/t', 'r1')", "6"),
+        ("ReplicatedCoalescingMergeTree('/t', 'r1', (a, b))", "3"),
+    ],
+)
+async def test_a_coalescing_table_keeps_the_last_value_that_is_not_null(
+    cluster: Cluster, engine: str, last: str
+) -> None:
+    sql = await session(
+        cluster,
+        f"CREATE TABLE t (k UInt8, a Nullable(UInt8), b Nullable(String), c UInt8) ENGINE = {engine} ORDER BY k",
+        "INSERT INTO t VALUES (1, 1, 'old', 3), (2, NULL, NULL, 0)",
+        "INSERT INTO t VALUES (1, NULL, 'new', 6)",
+    )
+    expected = f"1\t1\tnew\t{last}\n2\t\\N\t\\N\t0\n"
+    assert await sql("SELECT * FROM t FINAL ORDER BY k") == expected
+    await sql("OPTIMIZE TABLE t FINAL")
+    assert await sql("SELECT * FROM t ORDER BY k") == expected
+
+
+async def test_a_coalescing_table_merges_aggregates_so_a_duplicate_shows_in_them(cluster: Cluster) -> None:
+    types = {"k": "UInt8", "last": "UInt8", "n": "SimpleAggregateFunction(sum, UInt64)"}
+    columns = ", ".join(map(" ".join, types.items()))
+    insert = "INSERT INTO t VALUES (1, 2, 3)"
+    sql = await session(
+        cluster, f"CREATE TABLE t ({columns}) ENGINE = CoalescingMergeTree ORDER BY k", insert, insert
+    )
+    assert await sql("SELECT * FROM t FINAL") == "1\t2\t6\n"
+    assert column_roles("Coalescing", (), "k", types).counters == ("n",)
+    assert not column_roles("Coalescing", (), "k", {"k": "UInt8", "last": "UInt8"}).sums
