@@ -65,7 +65,7 @@ def _definition(sql: str) -> Definition | None:
         if engine["name"].startswith(("Replicated", "Shared")):  # each attempt may choose another path
             arguments = children(engine, "arguments")
             paths = sum(string_of(argument) is not None for argument in arguments[:_PATH_ARGUMENTS])
-            engine["arguments"] = arguments[paths:]
+            engine["arguments"] = {"type": "ExpressionList", "children": arguments[paths:]}
     name, source, target = f"{database}.{tree['table']}", "", ""
     if tree.get("is_materialized_view") and "refresh_strategy" not in tree:
         source = next((str(reference.name) for reference in references(tree["select"], database)), "")

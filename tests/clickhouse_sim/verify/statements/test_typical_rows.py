@@ -59,6 +59,7 @@ def test_every_ordinary_type_gets_a_value_that_differs_from_its_neighbour(server
     "table",
     [
         "(k UInt8, v UInt8, gone UInt8) ENGINE = ReplacingMergeTree(v, gone) ORDER BY k",
+        "(k UInt8, v UInt8, gone UInt8) ENGINE = ReplicatedReplacingMergeTree('/t', 'r', v, gone) ORDER BY k",
         "(k String, sign Int8, v UInt8) ENGINE = VersionedCollapsingMergeTree(sign, v) ORDER BY k",
         "(k UUID, tenant String) ENGINE = ReplacingMergeTree PARTITION BY tenant ORDER BY (tenant, k)",
         "(k UInt8, ms Int64) ENGINE = MergeTree PARTITION BY toDate(ms / 1000) ORDER BY k "
