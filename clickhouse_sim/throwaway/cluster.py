@@ -38,6 +38,7 @@ from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.session.cancellation import Cancellation
 from clickhouse_sim.sql.session.context import cli_profile, network_profile
 from clickhouse_sim.sql.session.session import Session
+from clickhouse_sim.sql.text.sections import without_down_sections
 from clickhouse_sim.sql.text.table_name import parse_table_name
 from clickhouse_sim.throwaway.replica_host import ReplicaHost, ServerFactory, owned_task
 from clickhouse_sim.throwaway.replica_set import HostServers, ReplicaSet
@@ -457,7 +458,7 @@ def _read_schema(paths: SchemaPaths) -> str | None:
     for path in [paths] if isinstance(paths, str | os.PathLike) else paths:
         try:
             with open(path, "rb") as file:
-                texts.append(read_sql(file))
+                texts.append(without_down_sections(read_sql(file)))
         except (OSError, UndecodableText) as problem:
             reason = f"{problem.strerror}. Name a file of SQL" if isinstance(problem, OSError) else problem.message
             raise BadArguments(f"Cannot read the schema {str(path)[:200]!r}: {reason}") from None

@@ -17,6 +17,7 @@ BUDGET = "budget"
 GAPS = (
     "added-rows",
     BUDGET,
+    "changed-history",
     "clock-partition",
     "clock-value",
     "dead-letter",
@@ -24,6 +25,7 @@ GAPS = (
     "ended-lag",
     "equal-rows",
     "gave-up",
+    "history-failed",
     "late-insert",
     "later-statements",
     "live-rows",
@@ -48,6 +50,7 @@ GAPS = (
     "uncompared-rows",
     "unfaulted-source",
     "unread-input",
+    "unstated-deployment",
     "unstated-release",
     "unsupported-statement",
     "unwatched",

@@ -10,10 +10,11 @@ from typing import Any
 from clickhouse_sim.access.redaction import SEEN, keep_visible
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.terminal.escaping import printable
+from clickhouse_sim.verify.migration.files import read_schema
 from clickhouse_sim.verify.options import PARAMETERS, Options
 from clickhouse_sim.verify.options.errors import BadOptions, BadValue
 from clickhouse_sim.verify.options.keywords import arguments_of, check_program, check_topology
-from clickhouse_sim.verify.reading.inputs import as_bad_options, schema_text
+from clickhouse_sim.verify.reading.inputs import as_bad_options
 from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.junit_report import junit_xml
@@ -58,7 +59,7 @@ def report_of(
         check_outputs(junit, html)
         keep_visible(name for table, columns in options.keys.items() for name in (table, *columns))
         try:
-            return without_secrets(verify(options, schema_text(options.schema), progress, watcher))
+            return without_secrets(verify(options, read_schema(options.schema, options.variables), progress, watcher))
         except Interrupted as interrupted:
             interrupted.report = without_secrets(interrupted.report)
             raise

@@ -165,6 +165,7 @@ class Run:
     requests: tuple[RequestSummary, ...] = ()
     settle: str = ""  # the command that repeats the run with a long wait for the source's lease
     moment: str = "at"  # another client acts `after` or `during` it, and a source can fail `before` the first
+    location: str = ""  # with --migration, the path and line that a reviewer should look at
 
     @property
     def name(self) -> str:
@@ -225,6 +226,19 @@ class Service:
     error_responses: bool = False  # it has also answered with error statuses; otherwise only its connections failed
 
 
+@dataclass(frozen=True, slots=True)
+class Migration:
+    """The `files` of `--migration` that were verified, after so many `earlier_files`.
+
+    With `assumes_one_server`, neither the options nor the files show that production has more.
+    """
+
+    runner: str
+    earlier_files: int
+    files: tuple[str, ...]
+    assumes_one_server: bool = False
+
+
 @dataclass(slots=True)
 class Report:
     """The verdict follows from `coverage` and the `accepted` gaps. `unjudged` has the runs with such a gap.
@@ -268,6 +282,7 @@ class Report:
     services: list[Service] = field(default_factory=list)
     why_unwatched: str = ""  # completes "because", if `services` may lack some
     live_tables: list[str] = field(default_factory=list)  # those into which another client inserted
+    migration: Migration | None = None
     changes: list[TableChange] = field(default_factory=list)  # empty unless the run without faults is a migration
 
     @property

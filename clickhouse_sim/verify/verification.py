@@ -42,13 +42,14 @@ from clickhouse_sim.verify.judge.clean_runs import (
 )
 from clickhouse_sim.verify.judge.judgement import Judgement, inconclusive
 from clickhouse_sim.verify.judge.tables.live_tables import live_tables
+from clickhouse_sim.verify.migration.preparation import Prepared, prepare
 from clickhouse_sim.verify.options import Options, without_password
 from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.program.daemon import daemon_advice
 from clickhouse_sim.verify.program.inputs import env_file_texts
-from clickhouse_sim.verify.program.migration import runner_command
 from clickhouse_sim.verify.program.observe import Work, observe
 from clickhouse_sim.verify.program.processes.watchdog import watchdog
+from clickhouse_sim.verify.program.recovery import runner_command
 from clickhouse_sim.verify.program.sources.choice import parse_source
 from clickhouse_sim.verify.report import SEVERAL, Cause, Report, Run, Split, VariantRuns
 from clickhouse_sim.verify.search.baseline import Baseline
@@ -67,6 +68,7 @@ from clickhouse_sim.verify.search.remarks import (
     notes_of_tasks,
     service_gaps,
     services_of,
+    unstated_deployment,
 )
 from clickhouse_sim.verify.search.scheduling.ports import Disturbed
 from clickhouse_sim.verify.search.scheduling.scheduler import Scheduler
@@ -131,11 +133,17 @@ def runs(
         learn(script)
     learn_command(options.command)
     backend_type: Callable[[Options, str, Authority], Backend] = ServerBackend if options.against else ModelBackend
-    limit = TimeLimit(options)
+    limit, prepared = TimeLimit(options), None
+    if options.migration:
+        prepared = prepare(options.migration, options)
+        options, schema = prepared.options, prepared.schema
+        if not (options.script and options.script.steps):
+            yield _without_statements(prepared)
+            return
     with ExitStack() as stack:
         folder = stack.enter_context(watchdog()).state
-        if options.migration:
-            options = replace(options, command=runner_command(options.migration, folder))
+        if options.script:
+            options = replace(options, command=runner_command(options.script, options.database, folder))
         authority = Authority(folder)
         create = partial(backend_type, options, schema, authority)
         create_concurrent = partial(backend_type, replace(options, port=0, native_port=0), schema, authority)
@@ -154,6 +162,9 @@ def runs(
             report.split = Split(*options.split, _digest(options, schema), options.is_restarted)
         verification = _Verification(options, report, backends, shortcuts, limit, progress, watcher or Watcher())
         try:
+            if prepared:
+                report.migration = prepared.summary
+                verification.add_gaps(_gaps_of_files(prepared))
             with backends.borrowed() as backend:
                 baseline = verification.run_without_faults(backend)
             if baseline:
@@ -169,10 +180,30 @@ def runs(
     yield report
 
 
+def _without_statements(prepared: Prepared) -> Report:
+    """Return the report for a folder that has nothing new to apply."""
+    options, gaps = prepared.options, _gaps_of_files(prepared)
+    report = Report(
+        options.shown_command, "", options.seed, accepted=list(options.accept), migration=prepared.summary
+    )
+    report.coverage = [Cells("", Verdict.EXACTLY_ONCE), *map(_cell_of, gaps)]
+    report.set_runs(gaps)
+    if options.split:
+        report.split = Split(*options.split, _digest(options, ""), options.is_restarted)
+    return report
+
+
+def _gaps_of_files(prepared: Prepared) -> list[Run]:
+    return [
+        Run("", 0, Verdict.INCONCLUSIVE, "", cause, gap=cause.kind, location=location)
+        for location, cause in prepared.gaps
+    ]
+
+
 def _check_servers(options: Options, schedule: Sequence[Injection]) -> None:
     """Raise BadOptions unless the options fit the backend."""
     if not options.against:
-        if options.database:
+        if options.database and not options.migration:
             raise BadOptions("--database protects the other tables of a real server: add --against, or omit it")
         return
     if (options.jobs or 1) > 1:
@@ -225,8 +256,16 @@ class _Verification:
         if not (self._add_clean(clean, judgements[0]) and self._add_clean(again, judgements[1])):
             return None
         report.notes += notes_of_baseline(options, clean)
-        self.fixed += map(self._gap, baseline.gaps())
+        self.add_gaps(list(map(self._gap, baseline.gaps())))
         return baseline
+
+    def add_gaps(self, gaps: Sequence[Run]) -> None:
+        """Add gaps that are known before any fault. Those of a migration are shown at once, and end `--fail-fast`."""
+        self.fixed += gaps
+        for run in gaps:
+            if self.options.script and run.gap and run.gap not in self.options.accept:
+                self.watcher.found(run)
+                self.limit.has_early_gap = True
 
     def _work_of_a_run(self, backend: Backend, first: Observation) -> tuple[int | None, int, int]:
         """Run the program without faults. Return its exit status, and the numbers of its writes and inserted rows."""
@@ -311,7 +350,7 @@ class _Verification:
         with self.backends.borrowed() as backend:
             for seen, judgement in baseline.run_serially(backend, self.shortcuts.serial_launcher(), others):
                 cause = cause_of(seen, baseline.clean, judgement)
-                self.fixed.append(run_entry(options, seen.conditions.schedule, judgement, cause, seen))
+                self.add_gaps([run_entry(options, seen.conditions.schedule, judgement, cause, seen)])
             mode = self.shortcuts.choose(baseline, backend, sum(map(len, plan.own.values())))
         report.hint = self.shortcuts.hint
         report.why_serial, report.why_cold = self.shortcuts.why_serial, self.shortcuts.why_cold
@@ -328,6 +367,8 @@ class _Verification:
             results = yield from self._collect(
                 plan, baseline, Mode(baseline.run_seconds, self.shortcuts.serial_launcher())
             )
+        if report.migration and report.migration.assumes_one_server and report.verdict.exit_code != 1:
+            self._add_deployment_gap(baseline.clean)
         report.notes += notes_of_tasks(results, self.seconds_for_plan if report.gaps()[BUDGET] else 0.0)
         topology = baseline.clean.topology
         report.assumed += assumptions(options, topology, report.clickhouse_version, results, report.live_tables)
@@ -336,6 +377,14 @@ class _Verification:
             last = self._observe_again(baseline)
             if not (judgement := judge_repetition(baseline.clean, last, baseline.keys)).passed:
                 self._add_clean(last, judgement)
+
+    def _add_deployment_gap(self, clean: Observation) -> None:
+        """One server cannot show a stale read, which the same files would have on Cloud."""
+        if cause := unstated_deployment(clean):
+            gap = self._gap(cause)
+            self.fixed.append(gap)
+            self.report.coverage.append(_cell_of(gap))
+            self.report.set_runs([*self.report.runs, *self.report.unjudged, gap])
 
     def _without_place(self, fault: Fault) -> Run:
         """Return the gap for a fault that `--faults` names, but that can fire nowhere in this program."""
@@ -460,6 +509,8 @@ def _digest(options: Options, schema: str) -> str:
         options, port=0, native_port=0, no_config=False, against=("",) * len(options.against), database=""
     )
     common = replace(common, jobs=None, cold=False, isolated=False)
+    if options.script:  # the schema has rows with recent times
+        schema = ";".join(step.sql for step in options.script.steps)
     choice = (options.faults, options.positions, options.statements, options.max_positions, options.schedule)
     parts = (__version__, common.repeat_command("", 0), choice, options.explore, options.seed, options.exhaustive)
     return sha256(repr((*parts, without_passwords(schema))).encode()).hexdigest()[:16]

@@ -51,7 +51,7 @@ def expanded(text: str, values: Mapping[str, str], *, is_stored: bool = False) -
 
     A stored path may have a name with a hyphen in braces, which older chsim took literally.
     """
-    for name in _MACRO.findall(text):
+    for name in macro_names(text):
         if name not in values and not (is_stored and "-" in name):
             raise NoElementsInConfig(
                 f"No macro {{{name}}}: this server has {', '.join(sorted(values))}. Define it with "
@@ -67,6 +67,10 @@ def as_engine_argument() -> Iterator[None]:
         yield
     except NoElementsInConfig as missing:
         raise BadArguments(missing.message) from None
+
+
+def macro_names(text: str) -> list[str]:
+    return _MACRO.findall(text)
 
 
 def expanded_where_known(text: str, values: Mapping[str, str]) -> str:

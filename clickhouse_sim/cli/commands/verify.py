@@ -42,7 +42,7 @@ They get faults too, and must be test instances.
 Exit codes: 0 passed, 1 wrong rows, 2 usage error, 3 not fully checked."""
 _FIRST_OPTIONS = {
     "--schema FILE": "SQL that creates the tables before each run.",
-    "--migration FILE": "Verify this file of SQL in place of a program.",
+    "--migration PATH": "Verify a folder or file of migrations instead.",
     "--restart": "State that a scheduler restarts a failed program.",
     "--until-idle SECONDS": "Stop a daemon that has written nothing for so long.",
     "--setup COMMAND": "Shell command that refills the source for each run.",
@@ -183,6 +183,12 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     for name, other, empty in (("command", "migration", ()), ("migration", "command", None)):
         if name in stored and other not in stored and values[other]:
             values[name] = empty
+    if values["command"] and "command" not in stored:  # it replaces the stored folder that these describe
+        for name in stored.intersection(("since", "latest", "runner")):
+            values[name] = getattr(_DEFAULTS, name)
+    for name, other in (("since", "latest"), ("latest", "since")):
+        if name in stored and other not in stored and values[other]:
+            values[name] = getattr(_DEFAULTS, name)
     if "command" in stored and folder != Path() and values["workdir"] is None:
         values["workdir"] = folder
     for name in stored.intersection(("setup", "teardown", "more_input", "driver", "second_copy")):
@@ -228,7 +234,7 @@ def verify(
 
     \b
     chsim verify --schema schema.sql -- python loader.py
-    chsim verify --schema schema.sql --migration 0042_change_view.sql
+    chsim verify --migration db/migrations --since origin/main
     chsim verify --key events=id --faults lost-request,lost-response -- node loader.mjs
     chsim verify --schema schema.sql --until-idle 2 -- ./consumer
     chsim verify --against http://localhost:8123 --schema schema.sql -- python loader.py

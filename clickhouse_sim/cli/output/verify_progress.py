@@ -11,6 +11,7 @@ from clickhouse_sim.cli.output.progress import has_progress_bar
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.verify.report import Run
+from clickhouse_sim.verify.reports.migration_report import finding_lines
 from clickhouse_sim.verify.reports.secrets import without_secrets
 from clickhouse_sim.verify.search.progress import Progress, Watcher
 from replica.protocol.plurals import counted
@@ -66,6 +67,11 @@ class VerifyProgress(Watcher):
     def found(self, run: Run) -> None:
         run = without_secrets(run)
         if not (self._shows_findings and run.cause):
+            return
+        if run.location:
+            # The report repeats it, and only that line is to become an annotation.
+            first, *_ = finding_lines(run)
+            write(printable(f"Found after {_duration(self._clock() - self._started)} at {first}") + "\n", err=True)
             return
         lines = [
             f"Found after {_duration(self._clock() - self._started)}: {run.verdict} under {run.heading}",

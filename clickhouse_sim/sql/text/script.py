@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import textwrap
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
 
 from clickhouse_sim.access.redaction import without_passwords
@@ -37,6 +37,7 @@ class StatementText:
 
     sql: str
     data: str | None = None
+    start: int = field(default=0, compare=False)  # its position in the script
 
     @property
     def with_data(self) -> str:
@@ -92,13 +93,14 @@ def split_script(text: str) -> list[StatementText]:
     """Return the statements. Values and JSON data end at a semicolon; other data extends to the end of the text."""
     statements, position = [], 0
     while position < len(text):
+        start = next((token.start() for token in tokens(text, position)), position)
         sql, position, data_format = next_statement(text, position)
         data = ""
         if data_format:
             end = _end_of_data(text, position, data_format)
             data, position = text[position:end], end
         if sql:
-            statements.append(StatementText(sql, None if data.strip() in ("", ";") else data))
+            statements.append(StatementText(sql, None if data.strip() in ("", ";") else data, start))
     return statements
 
 

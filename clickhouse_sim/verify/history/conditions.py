@@ -138,6 +138,7 @@ class ProcessConditions:
     """How the program is started and stopped."""
 
     timeout: float | None = None  # in place of --timeout
+    resumes: bool = False  # a failed file of golang-migrate is continued, and not repeated
     has_cold_restarts: bool = False  # only the first start is warm
     backoff: float = 0.0  # a daemon gets at least so many seconds for a retry
     lingers: bool = False  # a daemon keeps running for a while after it counts as finished

@@ -120,6 +120,9 @@ class Statement:
     started: float = field(default_factory=time.monotonic)
     ended: float | None = None  # the time.monotonic() of its end; None while it runs
     usual_number: int = 0  # its number in the run without faults, or 0 if it is not recognized
+    # With --migration, from the end of the run: its number in the script from 0, and words such as "line 3".
+    step: int = 0
+    place: str = ""
 
     # --- what its syntax and settings show ---
     kind: Kind = Kind.NONE  # until it is parsed
@@ -251,11 +254,15 @@ class Statement:
         return abbreviated(redacted(one_line(self.sql)[: 20 * _SQL_LENGTH]), _SQL_LENGTH)
 
     @property
+    def name(self) -> str:
+        return self.place or f"statement {self.number}"
+
+    @property
     def label(self) -> str:
-        """Its number and first words, for a sentence."""
+        """Its name and first words, for a sentence."""
         words = abbreviated(self.text, 60)
         is_enclosed = words.startswith("(") and words.endswith(")")
-        return f"statement {self.number} {words if is_enclosed else f'({words})'}"
+        return f"{self.name} {words if is_enclosed else f'({words})'}"
 
     @property
     def usual_label(self) -> str:
@@ -404,6 +411,7 @@ class History:
         self.has_left_early = False  # the program gave up on a request while its fault waited for the next second
         self.unseen: Hit | None = None  # a fault whose client had already timed out
         self.could_fail_over = False  # at a request that outlasted its client
+        self.could_resume = False  # a person has repeated statements of a failed file, and could have continued it
         self.traffic = Traffic()
         self.first_part = 0  # the number of statements before --more-input ran
         self.waited_since = 0.0  # the time.monotonic() from which a daemon only waited for missing rows

@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 
 from clickhouse_sim.access.redaction import redacted, redacted_command
 from clickhouse_sim.verify.options import values
+from clickhouse_sim.verify.options.script import Runner, Script
 from clickhouse_sim.verify.options.values import (
     INPUT_FILE,
     OUTPUT_FILE,
@@ -84,7 +85,12 @@ class Options:
         off_flag="--no-restart",
     )
     fail_fast: bool = _option(
-        False, "--fail-fast", Group.COMMON, kind=bool, selects_runs=True, help="Stop at the first wrong rows."
+        False,
+        "--fail-fast",
+        Group.COMMON,
+        kind=bool,
+        selects_runs=True,
+        help="Stop at the first wrong rows, or at a gap that a migration has without faults.",
     )
     budget: float | None = _option(
         None,
@@ -230,9 +236,44 @@ class Options:
         None,
         "--migration",
         Group.OTHER_CLIENTS,
-        limit=INPUT_FILE,
-        help="Verify this file of SQL in place of a program. It is applied in order, and from the start after an "
-        "error.",
+        limit=Location(),
+        metavar="PATH",
+        help="Verify the newest file in this folder of migrations, or this one file of SQL, in place of a program.",
+    )
+    since: str = _option(
+        "",
+        "--since",
+        Group.OTHER_CLIENTS,
+        metavar="REV",
+        help="Verify the files that the folder has gained since its merge base with this git revision.",
+    )
+    latest: int | None = _option(
+        None,
+        "--latest",
+        Group.OTHER_CLIENTS,
+        kind=int,
+        limit=Range(1),
+        metavar="N",
+        help="Verify the last N files of the folder. Default: 1.",
+    )
+    variables: Mapping[str, str] = _option(
+        {},
+        "--var",
+        Group.OTHER_CLIENTS,
+        convert=values.variable_values,
+        repeatable=True,
+        is_mapping=True,
+        is_free_text=True,
+        metavar="NAME=VALUE",
+        help="Replace ${NAME} and {{NAME}} in the migrations and in --schema with this text. Repeatable.",
+    )
+    runner: str | None = _option(
+        None,
+        "--runner",
+        Group.OTHER_CLIENTS,
+        limit=Choice(tuple(map(str, Runner))),
+        metavar="NAME",
+        help=f"The tool whose recovery after an error is tried: {', '.join(Runner)}. Default: what the files show.",
     )
     # None leaves the choice to verify, and `--live none` is empty.
     live: Mapping[str, Path | None] | None = _option(
@@ -302,15 +343,16 @@ class Options:
     clickhouse_version: str | None = _option(
         None, "--clickhouse-version", Group.CLUSTER, convert=values.release_name, is_model_only=True
     )
-    replicas: int = _option(
-        3,
+    # None is three, or one for a migration that shows no others.
+    replicas: int | None = _option(
+        None,
         "--replicas",
         Group.CLUSTER,
         kind=int,
         limit=Range(1, 32),
         is_model_only=True,
-        show_default=True,
-        help="Replicas in each shard. With one --against, 1 states that production has no other.",
+        help="Replicas in each shard. Default: 3, or 1 for migrations without ON CLUSTER or a Replicated engine. "
+        "With one --against, 1 states that production has no other.",
     )
     # None is one shard, although the user has not said so.
     shards: int | None = _option(
@@ -384,7 +426,8 @@ class Options:
         "--database",
         Group.SERVER,
         metavar="NAME",
-        help="With --against, allow a server that has tables: create this database, and keep the program within it.",
+        help="With --against, allow a server that has tables: create this database, and keep the program within it. "
+        "With --migration, the database that your runner selects.",
     )
 
     exhaustive: bool = _option(
@@ -500,10 +543,18 @@ class Options:
     )
 
     no_config: bool = False  # a configuration file exists, and the repeat command must not apply it
+    script: Script | None = field(default=None, repr=False)  # the statements of `migration`, once they are read
 
     @property
     def shown_command(self) -> str:
         return shlex.join(["--migration", str(self.migration)]) if self.migration else redacted_command(self.command)
+
+    @property
+    def schema_name(self) -> str:
+        """Where the schema of the runs comes from, for an error."""
+        if self.migration and (self.migration.is_dir() or not self.schema):
+            return f"the definitions before the new files of {self.migration}"
+        return str(self.schema)
 
     @property
     def is_restarted(self) -> bool:
@@ -523,6 +574,11 @@ class Options:
     def runs_every_cell(self) -> bool:
         """A fault or place that the user names always runs."""
         return bool(self.exhaustive or self.faults or self.positions or self.statements or self.schedule)
+
+    @property
+    def has_small_plan(self) -> bool:
+        """True if one fault stands for all with its effect, because the runner is verify's own."""
+        return bool(self.migration) and not self.runs_every_cell
 
     def on_servers(self, urls: tuple[str, ...]) -> Options:
         """Return these options with `--against`, and without those that describe the model.

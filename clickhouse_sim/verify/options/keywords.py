@@ -25,7 +25,10 @@ def check_program(given: Mapping[str, Any]) -> None:
     if given.get("command") and given.get("migration"):
         raise BadOptions("--migration stands in for the program: omit it, or the command.")
     if not (given.get("command") or given.get("migration")):
-        raise BadOptions("Missing argument COMMAND: give the program and its arguments, or --migration FILE.")
+        raise BadOptions("Missing argument COMMAND: give the program and its arguments, or --migration PATH.")
+    for name in ("since", "latest", "runner"):
+        if given.get(name) and not given.get("migration"):
+            raise BadOptions(f"--{name} describes the files of --migration: add that, or omit it.")
 
 
 def arguments_of(

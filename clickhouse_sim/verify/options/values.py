@@ -204,6 +204,17 @@ def cluster_names(values: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(values))
 
 
+def variable_values(values: tuple[str, ...]) -> dict[str, str]:
+    variables: dict[str, str] = {}
+    for text in values:
+        name, equals, value = text.partition("=")
+        if not (name and equals):
+            raise BadValue(f"{name or text!r} is not NAME=VALUE. For an empty value, end with the = sign.")
+        if variables.setdefault(name, value) != value:
+            raise BadValue(f"{name} has two values. Keep one of them.")
+    return variables
+
+
 def macro_values(values: tuple[str, ...]) -> dict[str, str]:
     macros: dict[str, str] = {}
     for text in values:

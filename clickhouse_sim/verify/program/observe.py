@@ -24,6 +24,7 @@ from clickhouse_sim.verify.program.feed import Feed
 from clickhouse_sim.verify.program.launch.launcher import PLAIN, Launcher
 from clickhouse_sim.verify.program.launch.program import Program
 from clickhouse_sim.verify.program.launch.second_copy import SecondCopy
+from clickhouse_sim.verify.program.recovery import Recovery
 from clickhouse_sim.verify.program.sources.direct import NamedServices
 from clickhouse_sim.verify.program.sources.faults import SourceFaults
 from clickhouse_sim.verify.program.sources.relay import Relay
@@ -64,8 +65,11 @@ def observe(
         launcher = replace(launcher, has_cold_restarts=True, saved_seconds=0.0)
     if (cell := conditions.other_client) and cell.fault.effect is Effect.SECOND_COPY:
         launcher = launcher.cold()  # a warm start does not show to which copy it belongs
-    exit = _Supervisor(backend, options, conditions, places, check, launcher).run()
-    return replace(backend.finish(exit, first), conditions=conditions)
+    supervisor = _Supervisor(backend, options, conditions, places, check, launcher)
+    seen = backend.finish(supervisor.run(), first)
+    if supervisor.recovery:
+        supervisor.recovery.name_places()
+    return replace(seen, conditions=conditions)
 
 
 class _Supervisor:
@@ -117,6 +121,10 @@ class _Supervisor:
             check=check,
             launcher=launcher,
         )
+        self.recovery = None
+        if options.script:
+            self.recovery = Recovery(options.script, history, resumes=conditions.process.resumes)
+            program.start_variables = self.recovery.variables
         self._feed = feed = Feed(options, conditions, history, program)
         self._source_faults = SourceFaults(options, history, program.kill_and_restart)
         fixed_ports, named = _moved_ports(options, environment), NamedServices(options.sources)
@@ -206,7 +214,7 @@ class _Supervisor:
         self.second_copy.wait(self._program.check)  # it may hold a lock
         faulted = sum(bool(statement.fault) for statement in history.statements) + history.traffic.failures
         before, self._faulted = self._faulted, faulted
-        self._futile = 0 if self._faulted > before else self._futile + 1
+        self._futile = 0 if self._faulted > before or (self.recovery and self.recovery.skips()) else self._futile + 1
         if not self._restart:  # a person starts the program later than a supervisor would
             self._backend.release_requests()
         if self._futile == _FUTILE_STARTS - 1:

@@ -20,6 +20,7 @@ from clickhouse_sim.verify.coverage import (
 from clickhouse_sim.verify.report import EARLIER_VERSION, SEVERAL, Report, Run, StatementSummary
 from clickhouse_sim.verify.reports.excerpt import short_sql, shortened
 from clickhouse_sim.verify.reports.history import MESSAGE_WIDTH, SQL_WIDTH, history_lines
+from clickhouse_sim.verify.reports.migration_report import migration_lines
 from clickhouse_sim.verify.reports.tracebacks import error_lines
 from replica.protocol.plurals import counted
 
@@ -34,6 +35,9 @@ _LINE_WIDTH = 110
 
 def report_lines(report: Report, *, verbose: bool = False) -> Iterator[str]:
     """Yield the coverage by fault, then one run for each cause. The lines may contain the user's text."""
+    if report.migration:
+        yield from migration_lines(report, report.migration, verbose=verbose)
+        return
     yield headline(report)
     if report.passed and not verbose:
         yield from _pass_lines(report)

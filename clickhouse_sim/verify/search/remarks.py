@@ -87,6 +87,19 @@ def gaps_of_tasks(results: Collection[Result]) -> list[Cause]:
     return gaps
 
 
+def unstated_deployment(clean: Observation) -> Cause | None:
+    """Return a gap if a migration that ran on one server reads rows. With more servers, they could be stale."""
+    for statement in clean.history.statements:
+        if statement.is_copy or statement.has_subquery or (statement.is_read and statement.reads):
+            why = (
+                f"No file has ON CLUSTER, so verify took one server. On Cloud, {statement.label} could read a "
+                "replica that lacks the latest rows."
+            )
+            remedy = "State what production is: --replicas 1, --deployment cloud or --deployment operator."
+            return Cause("unstated-deployment", why, remedy, statement=statement.number)
+    return None
+
+
 def notes_of_baseline(options: Options, clean: Observation) -> Iterator[str]:
     if not options.against and _has_unused_replicas(clean):
         yield (

@@ -17,6 +17,7 @@ from clickhouse_sim.verify.judge.causes.findings import cause_of, renumbered
 from clickhouse_sim.verify.judge.causes.sources import LONG_LEASE_SECONDS
 from clickhouse_sim.verify.judge.judgement import NOT_FIRED, Judgement
 from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.script import Script
 from clickhouse_sim.verify.program.observe import Work
 from clickhouse_sim.verify.report import SEVERAL, Cause, Run
 from clickhouse_sim.verify.search.confirmation import confirming_servers
@@ -300,6 +301,8 @@ def run_entry(
     repeat = options.repeat_command(fault, position, statement, exact)
     run = Run(fault, position, judgement.verdict, repeat, cause, tuple(judgement.differences), statement=statement)
     run = replace(run, schedule=schedule, places=len(cells), gap=judgement.gap)
+    if options.script and cause:
+        run = replace(run, location=_location(options.script, cause.statement or _suspect(cells, seen)))
     if cells and cells[0].fault.adds_client:
         run = replace(run, moment="during" if seen and seen.conditions.others.in_flight else "after")
     elif cells and cells[0].turn and not cells[0].turn.after:
@@ -320,3 +323,17 @@ def run_entry(
     statements = tuple(statement.summary() for statement in history.statements)
     run = replace(run, requests=tuple(exchange.summary() for exchange in history.traffic.exchanges))
     return replace(run, output=redacted(exit.output), steps=tuple(history.steps), statements=statements)
+
+
+def _suspect(cells: Schedule, seen: Observation | None) -> int:
+    """Return the number of the statement that a restart was refused at, that a fault hit, or that read stale rows."""
+    sent = [each for each in seen.history.statements if each.place] if seen else []
+    if seen and seen.exit.status and sent:
+        return sent[-1].step + 1
+    if hit := next((cell.statement for cell in cells if cell.statement), 0):
+        return hit
+    return next((each.step + 1 for each in sent if each.stale), 1)
+
+
+def _location(script: Script, number: int) -> str:
+    return script.steps[min(number, len(script.steps)) - 1].location

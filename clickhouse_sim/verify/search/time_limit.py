@@ -21,17 +21,21 @@ class TimeLimit:
         self._options = options
         self._started = time.monotonic()
         self.has_finding = False
+        self.has_early_gap = False  # a migration cannot pass, whatever the faults show
 
     @property
     def is_budget(self) -> bool:
         """True if `--budget` sets the limit, and not a finding."""
-        return self._options.budget is not None and not (self.has_finding and self._options.fail_fast)
+        return self._options.budget is not None and not self._has_failed_fast()
+
+    def _has_failed_fast(self) -> bool:
+        return self._options.fail_fast and (self.has_finding or self.has_early_gap)
 
     def seconds_used(self) -> float:
         return time.monotonic() - self._started
 
     def seconds_left(self) -> float:
-        if self.has_finding and self._options.fail_fast:
+        if self._has_failed_fast():
             return 0.0
         seconds = self._options.budget
         if seconds is None:

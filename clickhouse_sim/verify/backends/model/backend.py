@@ -8,6 +8,7 @@ import time
 from dataclasses import replace
 from functools import partial
 
+from clickhouse_sim.cluster.layout import DEFAULT_REPLICAS
 from clickhouse_sim.sql.query.select import Query
 from clickhouse_sim.sql.statements.parse import parse_statements
 from clickhouse_sim.throwaway.cluster import ThrowawayCluster
@@ -55,11 +56,11 @@ class ModelBackend:
         self._options = options
         self._release = options.clickhouse_version or CURRENT
         self._authority = authority
-        self._schema = None if options.schema is None else schema
+        self._schema = schema if options.schema or options.script else None
         self._unused: Unused = {}
         self._uncollected_statements = 0
         self._cluster = ThrowawayCluster(
-            options.replicas,
+            options.replicas or DEFAULT_REPLICAS,
             shards=options.shards or 1,
             config=options.clickhouse_config,
             port=options.port,
@@ -92,7 +93,9 @@ class ModelBackend:
             self._cluster.reset(partial(RecordingServer, self._trial), schema=self._schema, refreshes=False)
         except errors.ClickHouseError as error:
             advice = f". {_USE_SERVER}" if error.name in _UNSUPPORTED else ""
-            raise BadOptions(f"Cannot apply {self._options.schema}: {error.message} ({error.name}){advice}") from None
+            raise BadOptions(
+                f"Cannot apply {self._options.schema_name}: {error.message} ({error.name}){advice}"
+            ) from None
         if connections := self._cluster.replicas.connections:
             connections.spreads = False  # --setup runs on one server
         if self._uncollected_statements >= _STATEMENTS_PER_COLLECTION:
@@ -104,7 +107,7 @@ class ModelBackend:
     def start(self) -> None:
         """Let every replica catch up with the schema and the setup, and then begin to record and to fire faults."""
         cluster, trial = self._cluster, self._trial
-        if self._options.schema or self._options.setup:
+        if self._schema is not None or self._options.setup:
             with as_usage_error("The replicas do not finish --schema and --setup"):
                 cluster.wait_until_synced(_SETTLE_SECONDS)
         if not trial.conditions.schedule:

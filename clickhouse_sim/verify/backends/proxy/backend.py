@@ -109,7 +109,7 @@ class ServerBackend:
         trial = Trial(options, conditions, places, listener, self._ledgers, self._guard, self._native_port, execute)
         self._trial = self._run.enter_context(closing(trial))
         self._proxy.use(trial)
-        with as_usage_error(f"Cannot apply {options.schema}"):
+        with as_usage_error(f"Cannot apply {options.schema_name}"):
             _apply_schema(self._schema, self._ledgers, self._proxy, options.database)
         return trial.history
 

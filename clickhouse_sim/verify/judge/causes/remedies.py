@@ -26,7 +26,7 @@ def sentences(*steps: str) -> str:
 
 def subject(statement: Statement) -> str:
     """Return its label for the start of a sentence."""
-    return "S" + statement.label[1:]
+    return statement.label[0].upper() + statement.label[1:]
 
 
 def safe_retry(seen: Observation, clean: Observation, attempt: Attempt, *, needs_token: bool = False) -> str:

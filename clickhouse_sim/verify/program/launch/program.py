@@ -72,6 +72,7 @@ class Program:
     folder: Path | None = None
     check: Callable[[], None] = lambda: None
     launcher: Launcher = PLAIN
+    start_variables: Callable[[], Mapping[str, str]] = dict  # further ones for the next start
 
     def __post_init__(self) -> None:
         self._starts = self._restarts = self._memory_bytes = 0
@@ -258,7 +259,8 @@ class Program:
         command = self.command
         with self._killing:
             try:
-                process = self.launcher.start(command, self._starts, self._variables, self.folder, output)
+                variables = {**self._variables, **self.start_variables()}
+                process = self.launcher.start(command, self._starts, variables, self.folder, output)
             except OSError as problem:
                 raise BadOptions(f"Cannot run {command[0]}: {problem.strerror}. Check the command after --") from None
             self._starts += 1

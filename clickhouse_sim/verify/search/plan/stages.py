@@ -122,6 +122,10 @@ class Stages:
 
     def __iter__(self) -> Iterator[Stage]:
         options = self._options
+        if options.has_small_plan:  # nothing about its runner is left to learn
+            yield self._rest()
+            yield Stage(self._cells(lambda cell: False))
+            return
         if options.runs_every_cell:
             yield self._rest()
             if not (options.faults or options.positions or options.statements or options.schedule):
@@ -160,7 +164,7 @@ class Stages:
     def _rest(self) -> Stage:
         self.expected = []
         groups = [*self._cells(lambda cell: True), *self.combinations]
-        if self._is_concurrent and not self._options.runs_every_cell:
+        if self._is_concurrent and not (self._options.runs_every_cell or self._options.has_small_plan):
             groups += self._second_errors()  # the probes have shown most, and the last runs may take long
         return Stage(groups, awaits_all=not self._options.runs_every_cell)
 
@@ -244,7 +248,9 @@ class Stages:
         return groups
 
     def _key(self, cell: Injection) -> Hashable:
-        return cell if self._options.runs_every_cell else self._record.outcome_key(cell) or cell
+        if self._options.runs_every_cell or self._options.has_small_plan:
+            return cell
+        return self._record.outcome_key(cell) or cell
 
     def _chained_probes(self) -> list[Group]:
         """Group the probes so that one run tries several at each place.

@@ -68,6 +68,35 @@ _AT_EVERY_BOUNDARY = (
     "memory-limit-midway",
     "timeout-exceeded-midway",
 )
+# The runner of --migration stops at every error and never waits, so all errors with one effect are alike to it.
+_ONE_FOR_EACH_EFFECT = (
+    "lag",
+    "live-insert",
+    "lost-request",  # no effect
+    "lost-response",  # all of it
+    "kill-after-statement",  # the server then starts again, without what it kept in memory
+    "late-request",
+    "keeper-error-late",
+    # A part of the effect.
+    "partial-on-cluster",
+    "unfinished",
+    "session-lost-before-commit",
+    "kill-after-commit",
+    "kill-before-quorum",
+    "kill-between-commits",
+    "keeper-error-late-between-commits",
+    "kill-between-partitions",
+    "kill-between-table-and-view",
+    "shard-failure",
+    "kill-before-async-flush",
+    "kill-before-distributed-send",
+    "kill-after-distributed-send",
+    # Other rows are read.
+    "merge-before-retry",
+    "empty-result",
+    "short-result",
+    "reordered-result",
+)
 _LONG_IN_MAIN_LOOP = ("long-outage", "long-stall", "long-slow-request")
 _LONG_AT_LAST_INSERT = ("long-too-many-parts-outage", "long-stall")
 _SHARD_DRAWS = 10  # a random choice of two shards stays the same so often once in 1,024 verifications
@@ -110,6 +139,8 @@ class Plan:
         self.turns = Turns(clean.history, again.history, is_daemon=options.is_daemon)
         kills = kills_program(options, clean)
         defaults = [f for f in FAULTS.values() if f.is_default or (kills and f.ends_program)]
+        if options.has_small_plan:
+            defaults = [FAULTS[name] for name in _ONE_FOR_EACH_EFFECT]
         if options.second_copy:
             defaults.append(FAULTS["second-copy"])
         faults = [FAULTS[name] for name in options.faults] or defaults

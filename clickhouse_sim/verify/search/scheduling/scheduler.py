@@ -382,9 +382,10 @@ class Scheduler:
         return f"confirming the result of {name}" if task.is_confirmation else name
 
     def _announce(self, decision: Decision) -> None:
-        if decision.verdict.exit_code != 1:
+        is_wrong = decision.verdict.exit_code == 1
+        if not (is_wrong or (self.options.script and decision.gap not in ("", *self.options.accept))):
             return
-        self.limit.has_finding = True
+        self.limit.has_finding |= is_wrong
         if (run := decision.run) and run.cause and run.cause.kind not in self._announced:
             self._announced.add(run.cause.kind)
             self.on_finding(run)

@@ -20,6 +20,7 @@ from clickhouse_sim.verify.search.variants import (
     late_requests,
     live_inserts,
     redelivery,
+    restarts,
     row_order,
     warm_starts,
 )
@@ -139,6 +140,7 @@ VARIANTS = (
         explains=True,
         is_recheck=True,
     ),
+    Variant("resumed-file", "With the failed file continued, and not repeated", restarts.resumed_file, WAITS),
     Variant("more-lag", "With all writes missing on other replicas", lag.more_lag, DAEMON, _instead),
     Variant("half-done-mutation", "With a mutation in only some parts", lag.half_done_mutation, WAITS),
     Variant("no-lag", "Without lag", lag.no_lag, DAEMON, lag.after_no_lag, explains=True),

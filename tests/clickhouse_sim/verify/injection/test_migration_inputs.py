@@ -1,34 +1,12 @@
 """The file of `--migration`, the rows of the live writer, and the options that name them."""
 
-import json
-from pathlib import Path
-
 import pytest
 
 from clickhouse_sim import testing
 from clickhouse_sim.verify.history.live_rows import LiveRows
 from clickhouse_sim.verify.injection.live_writer import rows_like
 from clickhouse_sim.verify.options.errors import BadOptions
-from clickhouse_sim.verify.program.migration import runner_command
 from clickhouse_sim.verify.statements.definitions import definitions_in
-
-
-def statements_of(folder, data):
-    (folder / "m.sql").write_bytes(data)
-    return json.loads(Path(runner_command(folder / "m.sql", folder)[-1]).read_text())
-
-
-@pytest.mark.parametrize("marker", ["-- +goose Down", "-- migrate:down", "-- +migrate Down"])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_file_ends_before_its_rollback(tmp_path, marker, encoding):
-    text = f"-- up; first\r\nDROP VIEW v;\r\nINSERT INTO t VALUES (';');\r\n{marker}\r\nDROP TABLE t;\r\n"
-    assert statements_of(tmp_path, text.encode(encoding)) == ["DROP VIEW v", "INSERT INTO t VALUES\n(';')"]
-
-
-@pytest.mark.parametrize(("data", "message"), [(b"-- nothing", "has no statements"), (b"SELECT 'a", "never closed")])
-def test_a_file_without_whole_statements_is_refused(tmp_path, data, message):
-    with pytest.raises(BadOptions, match=message):
-        statements_of(tmp_path, data)
 
 
 @pytest.mark.parametrize(

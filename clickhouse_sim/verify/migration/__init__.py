@@ -1,0 +1,1 @@
+"""Turn `--migration` into the schema that runs start from, and the statements that they apply."""

@@ -1,0 +1,130 @@
+"""Prepare the verification of `--migration`: choose the new statements, the servers, and the state before them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from clickhouse_sim.cluster.layout import DEFAULT_REPLICAS
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.throwaway.cluster import ThrowawayCluster
+from clickhouse_sim.verify.history.live_rows import quoted_name
+from clickhouse_sim.verify.migration.files import FileStatement, statements_in
+from clickhouse_sim.verify.migration.history import Replay, is_replayed
+from clickhouse_sim.verify.migration.names import connected, is_about_table, named
+from clickhouse_sim.verify.migration.selection import Selection, selected
+from clickhouse_sim.verify.migration.servers import clusters_of, is_unstated, macros_of, shows_replicas
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
+from clickhouse_sim.verify.options.script import Script, Step
+from clickhouse_sim.verify.reading.inputs import schema_text
+from clickhouse_sim.verify.report import Cause, Migration
+
+_IN_EVERY_PATH = ("database", "table", "uuid")
+
+
+@dataclass(slots=True)
+class Prepared:
+    """`options` have the script, and the servers that the files show. `gaps` pairs a location with a cause."""
+
+    options: Options
+    schema: str
+    summary: Migration
+    gaps: list[tuple[str, Cause]] = field(default_factory=list)
+
+
+def prepare(path: Path, options: Options) -> Prepared:
+    """Take the file or folder of `--migration`. Raises BadOptions."""
+    selection = selected(path, options)
+    schema = statements_in(schema_text(options.schema), options.schema, options.variables) if options.schema else []
+    history, new = (
+        [each for file in files.values() for each in file] for files in (selection.history, selection.new)
+    )
+    summary = Migration(selection.runner, len(selection.history), tuple(map(str, selection.new)))
+    options = replace(options, script=_script(selection))
+    if not new:
+        return Prepared(options, "", summary, selection.gaps)
+    if is_unstated(options) and not shows_replicas(schema, history, new):
+        options, summary = replace(options, replicas=1), replace(summary, assumes_one_server=True)
+    named_by_new = [*(each.text.sql for each in new), *_named_by_options(options)]
+    needed = _needed([*schema, *filter(is_replayed, history)], named_by_new)
+    if not (options.clickhouse_config or options.against):
+        options = replace(
+            options, clusters=tuple(dict.fromkeys([*options.clusters, *clusters_of(history, [*needed, *new])]))
+        )
+    if options.against and not history:  # the servers may have what the model lacks
+        _check_values([*schema, *new], ())
+        return Prepared(options, _joined(each.text.with_data for each in schema), summary, selection.gaps)
+    with _scratch_cluster(options, clusters_of(history, needed), macros_of(needed)) as cluster:
+        known = [*_IN_EVERY_PATH, *(name for (name,) in cluster.sql("SELECT macro FROM system.macros"))]
+        used = macros_of([*needed, *([] if options.against else new)])
+        _check_values([*schema, *history, *new], [name for name in used if name not in known])
+        replay = Replay(cluster, options.database)
+        replay.select_database(needed)
+        replay.apply_schema([each for each in needed if each.path == options.schema])
+        states_rows = bool(options.expect or options.assertions) and replay.has_rows()
+        replay.select_database(needed)  # the schema may have used another
+        replay.apply_history([each for each in needed if each.path != options.schema])
+        statements = replay.as_definitions(named_by_new) if history else replay.as_applied()
+        if not states_rows:  # further rows would make the stated result untrue
+            statements += replay.fill(named_by_new)
+        return Prepared(options, _joined(statements), summary, [*selection.gaps, *replay.gaps(named_by_new)])
+
+
+def _script(selection: Selection) -> Script:
+    steps: list[Step] = []
+    for path, statements in selection.new.items():
+        file_start, section_starts = len(steps), dict[int, int]()
+        for each in statements:
+            section_start = section_starts.setdefault(each.section, len(steps))
+            description = named(each.text.sql).statement
+            changes_session = description is not None and description.kind is Kind.SESSION
+            steps.append(Step(each.text.with_data, str(path), each.line, file_start, section_start, changes_session))
+    return Script(selection.runner, tuple(steps))
+
+
+def _named_by_options(options: Options) -> list[str]:
+    """Return statements that name the tables of options such as `--live`, which the runs need too."""
+    tables = [*options.tables, *options.keys, *options.expect, *(options.live or ())]
+    return [*options.assertions, *(f"SELECT * FROM {quoted_name(table.replace('`', ''))}" for table in tables)]
+
+
+def _needed(earlier: Sequence[FileStatement], new: Sequence[str]) -> list[FileStatement]:
+    """Return the earlier statements that the new ones depend on, and those about no table, such as SET."""
+    about_tables = [each for each in earlier if is_about_table(each.text.sql)]
+    chosen = connected([each.text.sql for each in about_tables], new)
+    left_out = set(about_tables).difference(about_tables[position] for position in chosen)
+    return [each for each in earlier if each not in left_out]
+
+
+def _scratch_cluster(options: Options, clusters: Sequence[str], macros: Sequence[str]) -> ThrowawayCluster:
+    """Start one replica of each shard. Real servers have their own macros, so any value stands in for those."""
+    values = options.macros
+    if options.against:
+        values = {name: "x" for name in macros if name not in (*_IN_EVERY_PATH, "replica", "shard", "cluster")}
+    return ThrowawayCluster(
+        DEFAULT_REPLICAS if options.clickhouse_config else 1,
+        shards=options.shards or 1,
+        config=options.clickhouse_config,
+        clusters=clusters if options.against else options.clusters,
+        macros=values,
+        deployment=options.deployment,
+    )
+
+
+def _check_values(statements: Sequence[FileStatement], macros: Collection[str]) -> None:
+    """Raise BadOptions that lists all variables without a value, and these macros."""
+    variables: dict[str, str] = {}
+    for statement in statements:
+        for name in statement.unset:
+            variables.setdefault(name, statement.location)
+    lacking = [f"the variable {name} ({location})" for name, location in variables.items()]
+    lacking += (f"the macro {{{name}}}" for name in macros)
+    if lacking:
+        options = [*(f"--var {name}=VALUE" for name in variables), *(f"--macro {name}=VALUE" for name in macros)]
+        raise BadOptions(f"The files need a value for {', '.join(lacking)}. Add {' '.join(options)}")
+
+
+def _joined(statements: Iterable[str]) -> str:
+    return "\n;\n".join(statements)
