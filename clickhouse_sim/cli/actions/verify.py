@@ -38,7 +38,8 @@ def run_verify(
             if as_json and not sys.stderr.isatty():  # a program may read both streams as one
                 report = report_of(options, junit, html)
             else:
-                progress = VerifyProgress(bar, shows_findings=not options.fail_fast, budget=options.budget)
+                unit = "check" if options.migration else "cell"
+                progress = VerifyProgress(bar, shows_findings=not options.fail_fast, budget=options.budget, unit=unit)
                 report = report_of(options, junit, html, progress.starting, progress)
     except Interrupted as interrupted:
         with _usage_errors():

@@ -29,6 +29,7 @@ class VerifyProgress(Watcher):
         *,
         shows_findings: bool,
         budget: float | None = None,
+        unit: str = "cell",
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._bar = bar
@@ -36,6 +37,7 @@ class VerifyProgress(Watcher):
         self._clock = clock
         self._started = self._last_line = clock()
         self._budget = budget
+        self._unit = unit
         self._seconds_left = self._seconds_needed = 0.0
         self._runs = 0
 
@@ -49,7 +51,7 @@ class VerifyProgress(Watcher):
         if seconds < _BRIEF_SECONDS:
             return
         total = self._clock() - self._started + seconds
-        text = f"Expected: about {_duration(total)} for {counted(cells, 'cell')}"
+        text = f"Expected: about {_duration(total)} for {counted(cells, self._unit)}"
         if self._budget is not None and total > self._budget:
             text += f", but --budget ends it after {_duration(self._budget)}"
         write(f"{text}. {printable(without_known(advice))}\n", err=True)
@@ -58,7 +60,7 @@ class VerifyProgress(Watcher):
         left = f"about {_duration(self._seconds_left)} left"
         if self._seconds_needed > self._seconds_left:
             left += f" ({_duration(self._seconds_needed)} without the time limit)"
-        text = f"{done:,}/{total:,} cells, {counted(self._runs, 'run')}, {left}: {name}" if total else name
+        text = f"{done:,}/{total:,} {self._unit}s, {counted(self._runs, 'run')}, {left}: {name}" if total else name
         self._bar(text, done, total)
         if self._clock() - self._last_line >= _LINE_SECONDS and not has_progress_bar():
             self._last_line = self._clock()

@@ -119,6 +119,7 @@ class ClockConditions:
     # With `next_second`, so does a fault that leaves its statement without effect, or hits one of `fixed_tokens`.
     always_waits: bool = False
     fixed_tokens: Set[int] = frozenset()  # the numbers of the inserts whose deduplication cannot depend on the clock
+    is_in_statements: bool = False  # only servers read the clock, as with the small plan, so the statements show it
     start_phase: float | None = None  # the program starts at that fraction of a second, or at once if None
 
 

@@ -212,6 +212,11 @@ class Statement:
         return bool(self.reads and self.kind & Kind.WRITE) and not alters
 
     @property
+    def is_mutation(self) -> bool:
+        """True for an UPDATE or DELETE of stored rows."""
+        return not self.facts.actions.isdisjoint(("Update", "UPDATE", "Delete", "DELETE"))
+
+    @property
     def is_move(self) -> bool:
         return any(isinstance(command, MovePartition) for command in self.commands)
 

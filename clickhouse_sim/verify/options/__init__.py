@@ -576,6 +576,12 @@ class Options:
         return bool(self.exhaustive or self.faults or self.positions or self.statements or self.schedule)
 
     @property
+    def runs_only_runner(self) -> bool:
+        """True if no command of the user's runs. The runner of `--migration` needs no watch, and shares nothing."""
+        commands = (self.setup, self.teardown, self.more_input, self.driver, self.second_copy)
+        return bool(self.migration) and not (any(commands) or self.sources or self.port or self.native_port)
+
+    @property
     def has_small_plan(self) -> bool:
         """True if one fault stands for all with its effect, because the runner is verify's own."""
         return bool(self.migration) and not self.runs_every_cell

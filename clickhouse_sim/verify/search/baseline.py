@@ -103,6 +103,10 @@ class Baseline:
         has_clock = any(CURRENT_TIME.fullmatch(function) for facts in described for function in facts.functions)
         may_hide_time = has_clock and not traits.only_appends
         self.waits_for_clock = may_hide_time or traits.sends_vary or any(differences(*tables, {}))
+        if options.script and not any(
+            statement.attempts or statement.is_mutation for statement in first.history.statements
+        ):
+            self.waits_for_clock = False  # the migration writes no value that the clock could give
         has_service, usual_rows = bool(first.history.traffic.services), None
         if (has_service and options.is_daemon) or options.driver or options.redelivery:
             usual_rows = UsualRows.of(first.history.statements, second.history.statements)
@@ -117,7 +121,11 @@ class Baseline:
                 first_part=first.history.first_part,
             ),
             balancer=BalancerConditions(routing=options.routing),
-            clock=ClockConditions(next_second=self.waits_for_clock, fixed_tokens=traits.fixed_tokens),
+            clock=ClockConditions(
+                next_second=self.waits_for_clock,
+                fixed_tokens=traits.fixed_tokens,
+                is_in_statements=options.has_small_plan,
+            ),
             servers=ServerConditions(
                 flushes_at_once=not options.is_daemon and all(map(is_sequential, (first, second)))
             ),

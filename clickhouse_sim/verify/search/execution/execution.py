@@ -101,7 +101,7 @@ class _Sharing:
 
     def __init__(self, options: Options, mode: Mode) -> None:
         self._is_concurrent, self._monitor = mode.is_concurrent, mode.launcher.monitor
-        self._is_isolated = options.isolated
+        self._is_isolated = options.isolated or options.runs_only_runner
         self._is_vouched = mode.is_concurrent and bool(options.jobs)
         self._files = SharedFiles(options.workdir) if self._is_vouched and self._monitor is None else None
 

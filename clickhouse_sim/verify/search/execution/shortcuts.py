@@ -84,7 +84,7 @@ class Shortcuts:
         check_apart(options.sources, options.against)
         if options.unwatched:
             self.why_unwatched = "--unwatched was given"
-        else:
+        elif not options.runs_only_runner:
             named = NamedServices(options.sources)
             try:
                 monitor = SharingMonitor(options.workdir, named.allows, named.paths())
@@ -161,7 +161,7 @@ class Shortcuts:
         capacity = machine.capacity(job_bytes, parents, has_leases=is_consumer(self.options, clean.history))
         if self.options.jobs == 1:
             self.why_serial = "--jobs 1 was given"
-        elif self._monitor is None and (self.options.port or self.options.native_port):
+        elif self.why_unwatched and (self.options.port or self.options.native_port):
             self.why_serial = f"they share a fixed port, and {self.why_unwatched}"
             self.hint = (
                 f"Runs go one at a time, because {self.why_serial}. If the program can use CLICKHOUSE_URL, omit it."
@@ -191,7 +191,7 @@ class Shortcuts:
             return (
                 f"{'--setup' if options.setup else '--more-input'} may fill a source that they share. {_IF_PRIVATE}"
             )
-        if self._monitor is None and not options.isolated:
+        if self.why_unwatched and not options.isolated:
             return f"{self.why_unwatched}. {_IF_HARMLESS}"
         if self._monitor and (shared := self._monitor.shared(is_isolated=options.isolated)):
             is_own = self._monitor.shared(is_isolated=True) or not self._has_services

@@ -124,7 +124,8 @@ class Stages:
         options = self._options
         if options.has_small_plan:  # nothing about its runner is left to learn
             yield self._rest()
-            yield Stage(self._cells(lambda cell: False))
+            if any(statement.sees_data for statement in self._clean.statements):  # only then does it matter what lags
+                yield Stage(self._cells(lambda cell: False))
             return
         if options.runs_every_cell:
             yield self._rest()

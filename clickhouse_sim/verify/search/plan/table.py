@@ -305,10 +305,17 @@ class Plan:
             is_redundant = statement.number in self.places.polls or (
                 statement.is_read and fault.point is Point.BEFORE_RESPONSE and not fault.is_silent
             )
+            is_redundant |= self._options.has_small_plan and self._has_no_effect_of_its_own(fault, statement)
             if _applies(fault, statement) and (statement.number in self._options.statements or not is_redundant):
                 cell = self._at_statement(fault, statement)
                 times = statement.times_at(fault.point) if fault.point and fault.is_at_commit else 1
                 yield from (replace(cell, skip=skip) for skip in range(min(times, _MOST_COMMITS)))
+
+    def _has_no_effect_of_its_own(self, fault: Fault, statement: Statement) -> bool:
+        """Return True if another cell of the small plan leaves the same state for the same recovery."""
+        if fault.is_late and statement.kind is Kind.DDL:
+            return not self._options.restart  # it has ended before the next start, as after a lost response
+        return False
 
     def _selection(self, fault: Fault) -> list[Injection]:
         options, cells = self._options, self._cells[fault]

@@ -96,7 +96,8 @@ def same_second(search: Search) -> Iterator[Conditions]:
     within the second. The repetition is started so that its first write comes early in a second. Faults from which
     the program needs over a second to recover are left out.
     """
-    if not (search.passed and search.conditions.clock.next_second and _may_need_new_timestamp(search)):
+    clock = search.conditions.clock
+    if clock.is_in_statements or not (search.passed and clock.next_second and _may_need_new_timestamp(search)):
         return
     seen, history = search.seen, search.seen.history
     writes = [statement for statement in history.statements if not statement.is_read]
@@ -147,6 +148,8 @@ def next_second(search: Search) -> Iterator[Conditions]:
         hit.is_without_effect for hit in seen.history.skipped_waits
     )
     if has_waited or not search.passed or search.judgement.is_due_to_clock:
+        return
+    if search.conditions.clock.is_in_statements and not search.conditions.clock.next_second:
         return
     if seen.exit.restarts >= len(seen.hits) and search.is_resent:
         return  # a new process without a checkpoint does not know when the error came
