@@ -55,6 +55,9 @@ MOST_LATE_WRITES = 16  # likewise
 
 _ABOUT_EXISTENCE = {"UNKNOWN_TABLE", "UNKNOWN_DATABASE", "TABLE_ALREADY_EXISTS", "DATABASE_ALREADY_EXISTS"}
 ABOUT_REQUESTS = {"SESSION_IS_LOCKED", "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"}
+_REMOVES_NOTHING = re.compile(
+    r"Create\w*|Alter|ADD_\w+|COMMENT_COLUMN|MODIFY_(COLUMN|COMMENT|SETTING)|MATERIALIZE_(INDEX|PROJECTION)"
+)
 _SQL_LENGTH = 400
 _WORD = re.compile(r"[^\W_]+")
 _LITERALS = re.compile(r"\?(?: , \?)+")
@@ -215,6 +218,16 @@ class Statement:
     def is_mutation(self) -> bool:
         """True for an UPDATE or DELETE of stored rows."""
         return not self.facts.actions.isdisjoint(("Update", "UPDATE", "Delete", "DELETE"))
+
+    @property
+    def removes_nothing(self) -> bool:
+        """True if it adds an object or changes one in place, and neither moves rows nor takes their way from them."""
+        if self.kind is Kind.SESSION:
+            return True
+        if self.kind not in (Kind.DDL, Kind.CHANGE) or self.is_copy:
+            return False
+        replaces = any(getattr(command, "or_replace", False) for command in self.commands)
+        return not replaces and all(map(_REMOVES_NOTHING.fullmatch, self.facts.actions))
 
     @property
     def is_move(self) -> bool:
@@ -590,6 +603,17 @@ class History:
             if statement.attempts or statement.reads or not only_defines:
                 names -= statement.facts.table_names
         return names
+
+    def is_within_additions(self, statement: Statement) -> bool:
+        """Return True if neither this statement nor the next removes anything.
+
+        The state between them then has a part of what the state after both has, and nothing else.
+        """
+        following = self.statements[statement.number : statement.number + 1]
+        return statement.removes_nothing and any(each.removes_nothing for each in following)
+
+    def uses_rows_after(self, statement: Statement) -> bool:
+        return any(each.reads or each.attempts or each.is_mutation for each in self.statements[statement.number :])
 
     def statement_of(self, attempt: Attempt) -> Statement:
         return self.statements[attempt.statement - 1]

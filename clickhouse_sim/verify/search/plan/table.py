@@ -265,8 +265,19 @@ class Plan:
         if fault.effect is Effect.SECOND_COPY:
             places = [sent for sent in places if sent.facts.tables or not sent.is_read]
             return [self._at_statement(fault, sent) for sent in places if sent is not statements[-1]]
-        places = [sent for sent in places if sent.sees_data or not sent.is_read]
+        places = [
+            sent for sent in places if (sent.sees_data or not sent.is_read) and not self._only_begins_later(sent)
+        ]
         return [replace(self._at_statement(fault, sent), table=table) for sent in places for table in self._live]
+
+    def _only_begins_later(self, statement: Statement) -> bool:
+        """Return True if a row after this statement can only miss what the next one adds, which is no loss.
+
+        Of two new views into one table, the second rightly begins a moment later.
+        """
+        clean = self._clean
+        is_named = statement.number in self._options.statements
+        return clean.is_within_additions(statement) and not (clean.uses_rows_after(statement) or is_named)
 
     def _long_cells(self, fault: Fault) -> list[Injection]:
         """Return the cells at the first insert of the loop with the most rows, at the last insert, or at both.
@@ -313,9 +324,13 @@ class Plan:
 
     def _has_no_effect_of_its_own(self, fault: Fault, statement: Statement) -> bool:
         """Return True if another cell of the small plan leaves the same state for the same recovery."""
-        if fault.is_late and statement.kind is Kind.DDL:
-            return not self._options.restart  # it has ended before the next start, as after a lost response
-        return False
+        if fault.is_late and statement.kind is Kind.DDL and not self._options.restart:
+            return True  # it has ended before the next start, as after a lost response
+        steps = self._options.script.steps if self._options.script else ()
+        ends_file = statement.number >= len(steps) or steps[statement.number].file_start == statement.number
+        if statement.kind is Kind.SESSION:
+            return not ends_file
+        return self._clean.is_within_additions(statement) and not ends_file  # a failure of the next repeats it too
 
     def _selection(self, fault: Fault) -> list[Injection]:
         options, cells = self._options, self._cells[fault]

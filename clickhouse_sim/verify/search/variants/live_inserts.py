@@ -46,7 +46,8 @@ def in_flight(search: Search) -> Iterator[Conditions]:
     if not (cell := _cell(search)) or len(conditions.schedule) != 1:
         return
     statement, others = history.statements[cell.statement - 1], replace(conditions.others, in_flight=True)
-    if statement.is_copy or statement.changes_definitions:
+    is_only_earlier = statement.removes_nothing and not history.uses_rows_after(statement)  # as if it came before
+    if (statement.is_copy or statement.changes_definitions) and not is_only_earlier:
         yield replace(conditions, others=others)
     if search.clean.is_proxied:
         return  # see `needs_model`
