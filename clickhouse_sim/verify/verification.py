@@ -335,7 +335,8 @@ class _Verification:
     def _add_clean(self, seen: Observation, judgement: Judgement) -> bool:
         """Add a run without faults, and return True if it is right. No gap of such a run can be accepted."""
         judgement = replace(judgement, gap=NO_BASELINE) if judgement.gap else judgement
-        self.fixed.append(run_entry(self.options, (), judgement, cause_of(seen, seen, judgement), seen))
+        cause = cause_of(seen, seen, judgement, self.options)
+        self.fixed.append(run_entry(self.options, (), judgement, cause, seen))
         self.report.coverage = [*map(_cell_of, self.fixed), _NOT_RUN]
         self.report.set_runs(self.fixed)
         return judgement.passed
@@ -349,7 +350,7 @@ class _Verification:
         report.live_tables = [cell.table for cell in others if cell.table]
         with self.backends.borrowed() as backend:
             for seen, judgement in baseline.run_serially(backend, self.shortcuts.serial_launcher(), others):
-                cause = cause_of(seen, baseline.clean, judgement)
+                cause = cause_of(seen, baseline.clean, judgement, options)
                 self.add_gaps([run_entry(options, seen.conditions.schedule, judgement, cause, seen)])
             mode = self.shortcuts.choose(baseline, backend, sum(map(len, plan.own.values())))
         report.hint = self.shortcuts.hint

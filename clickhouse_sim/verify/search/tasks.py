@@ -165,7 +165,7 @@ class Worker:
         def entry(chosen: Schedule, verdict: Verdict, gap: str) -> Run:
             reason = NOT_FIRED.reason if gap == NOT_FIRED.gap else judgement.reason
             found = replace(judgement, verdict=verdict, gap=gap, reason=reason)
-            cause = cause_of(seen, self._experiment.known.clean, found)
+            cause = cause_of(seen, self._experiment.known.clean, found, self._options)
             return run_entry(self._options, chosen, found, cause, seen, is_combination=self._task.is_combination)
 
         if judgement.gap == NOT_FIRED.gap and _may_be_absent(cells, seen) and not self._is_exact:

@@ -78,7 +78,7 @@ def _is_moving(hit: Hit) -> bool:
 def _half_moved(seen: Observation, move: Statement) -> Cause:
     again = next((later for later in seen.history.repetitions(move) if not later.error), None)
     why = f"{subject(move)} got {move.error} after its first commit. The rows were in the destination, and "
-    why += "at least the other replicas still had them in the source."
+    why += "at least the other replicas still had them in their old table."
     if again:
-        why += f" Statement {again.number} repeated it."
+        why += " It was then repeated."
     return Cause("half-moved", why, copy_once(seen, move))

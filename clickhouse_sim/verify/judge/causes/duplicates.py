@@ -44,7 +44,7 @@ def cause_of_duplicates(
                 cause = shared_flush(seen, clean, tables) or queue_duplicates(seen, clean, hit, tables) or cause
             also = ""
             if original is not hit.attempt:
-                also = f"After the fault, the program also repeated insert {original.number}, which had succeeded."
+                also = f"After the fault, insert {original.number} was repeated too, although it had succeeded."
             why = sentences(also, cause.explanation, _copies_in_view(seen, again, tables))
             return replace(cause, explanation=why)
     return None
@@ -216,7 +216,7 @@ def _with_all_steps(cause: Cause, seen: Observation, clean: Observation, retry: 
         why += f" After errors, the program falls back to sending a batch {how}, as in insert {pieces[0].number}."
         first_step, needs_token = _NO_FALLBACK, True
     elif cause.kind in _OTHER_ROWS and (session := lost_session(seen)):
-        why += f" The program also lost a session. {session.explanation}"
+        why += f" A session was lost too. {session.explanation}"
         first_step = session.remedy
     needs_token |= bool(seen.exit.restarts) and cause.kind in _OTHER_ROWS
     remedy = sentences(first_step, safe_retry(seen, clean, retry, needs_token=needs_token))
@@ -278,7 +278,7 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
     if has_other_chunks and is_select and (retry.token or retry.rows == target.rows):
         return Cause(
             "rebuilt-batch",
-            f"{because} its SELECT returned another number of blocks, as it does if its source has other parts. "
+            f"{because} its SELECT returned another number of blocks, as it does if it reads other parts. "
             "With several threads, that number can differ by chance.",
             REPEATABLE_COPY,
         )

@@ -25,6 +25,8 @@ from clickhouse_sim.verify.judge.causes.losses import (
     unless_exited,
     with_safe_retry,
 )
+from clickhouse_sim.verify.judge.causes.migration.remedy import with_migration_remedy
+from clickhouse_sim.verify.judge.causes.migration.statements import Migration
 from clickhouse_sim.verify.judge.causes.other_clients import other_cause
 from clickhouse_sim.verify.judge.causes.rare_faults import (
     interrupted_program,
@@ -46,6 +48,7 @@ from clickhouse_sim.verify.judge.causes.stale_reads import stale_cause, stale_lo
 from clickhouse_sim.verify.judge.deduplication import token_step
 from clickhouse_sim.verify.judge.dropped_inserts import first_dropped_insert, ignored_view_error, unconfirmed_loss
 from clickhouse_sim.verify.judge.judgement import Judgement
+from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import RowSource
 
@@ -70,8 +73,18 @@ _CHANGED_RETRY = (
 )
 
 
-def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cause | None:
-    """Return a cause unless the run is right. Where the judgement's reason is the whole cause, that is returned.
+def cause_of(
+    seen: Observation, clean: Observation, judgement: Judgement, options: Options | None = None
+) -> Cause | None:
+    """Return a cause unless the run is right. If the `options` name a migration, the remedy is one for its SQL."""
+    cause = _best_cause(seen, clean, judgement)
+    if cause and options and options.script:
+        return with_migration_remedy(cause, Migration(clean, options.script, options), judgement)
+    return cause
+
+
+def _best_cause(seen: Observation, clean: Observation, judgement: Judgement) -> Cause | None:
+    """Explain the run. Where the judgement's reason is the whole cause, that is returned.
 
     Wrong rows after a fault are first explained from the run's own statements. If the search has found that the run
     ends better without lag, or with its retries in another second, that finding is then added.
@@ -140,7 +153,7 @@ def _after_faults(seen: Observation, clean: Observation, reason: Cause | None, f
     cause = interrupted_program(seen, cause) or cause
     cause = source_cause(seen, clean, cause, found)
     if any(hit.injection.fault.is_late and hit.statement.is_dropped for hit in seen.hits):
-        cause = Cause(cause.kind, f"The late request failed or was killed. {cause.explanation}", cause.remedy)
+        cause = replace(cause, explanation=f"The late request failed or was killed. {cause.explanation}")
     if cause.kind != "changed-sharding-key":
         cause = replace(cause, explanation=sentences(cause.explanation, *key_changes(seen, clean, tables)))
     return cause
@@ -262,7 +275,7 @@ def _gave_up(seen: Observation) -> Cause:
     """Explain an exit with an error: what preceded it, and what would let the program finish."""
     how = f"status {seen.exit.status}" if seen.exit.status else "an error"
     refused = _fatal_refusal(seen)
-    why = f"The program exited with {how}{_before_exit(seen, refused)}"
+    why = f"The run ended with {how}{_before_exit(seen, refused)}"
     if refused and refused.stale:
         stale = stale_cause(seen, until=refused)
         return Cause("gave-up", f"{why}. {stale.explanation}", stale.remedy)
@@ -272,7 +285,8 @@ def _gave_up(seen: Observation) -> Cause:
             remedy = "Begin with CREATE OR REPLACE TABLE for the new table, and swap with EXCHANGE TABLES."
         elif refused and refused.facts.settings.get("keeper_map_strict_mode") in ("1", "true"):
             remedy = "Let a restart take back its lock: store its owner, and first delete the rows of that owner."
-        return Cause("gave-up", f"{why}, and restarts did not help.", remedy)
+        statement = refused.usual_number if refused else 0
+        return Cause("gave-up", f"{why}, and restarts did not help.", remedy, statement=statement)
     if _was_outlasted(seen):
         why += ", because the outage outlasted its attempts"
         remedy = "If a scheduler or supervisor runs the program again, use --restart. Otherwise retry for longer."

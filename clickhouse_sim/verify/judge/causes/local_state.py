@@ -81,7 +81,7 @@ def _local_table(seen: Observation, wrong: set[str]) -> Cause | None:
             return Cause(
                 "local-table",
                 f"Only {attempt.replica} had the rows of insert {attempt.number} in {attempt.table}, which is "
-                f"not replicated, and the program {what}",
+                f"not replicated, and the run {what}",
                 shared_rows(seen, attempt.table),
             )
     return None
@@ -186,7 +186,7 @@ def _kind(engine: str) -> str:
 def _local_remedy(seen: Observation, table: str, engine: str) -> str:
     if engine == "Dictionary":
         return (
-            f"After writing to its source, run {sync_all(seen, 'SOURCE')}, and then SYSTEM RELOAD DICTIONARY"
+            f"After writing to the table that it loads, run {sync_all(seen)}, and then SYSTEM RELOAD DICTIONARY"
             f"{on_cluster(seen)} {table}."
         )
     return shared_rows(seen, table)

@@ -49,7 +49,7 @@ def other_cause(seen: Observation, clean: Observation, judgement: Judgement) -> 
     if reason and reason.kind == MISSING_TABLE:
         return replace(reason, explanation=sentences(reason.explanation, _failed_restart(seen)))
     if judgement.is_wrong and (pair := repeated_swap(seen)) and (definition := wrong_definition(seen, clean)):
-        return _undone(*pair, definition)
+        return _undone(pair[0], definition)
     if reason and reason.kind == WRONG_DEFINITION:
         return reason
     if not (cell and judgement.is_wrong):
@@ -71,8 +71,8 @@ def _failed_restart(seen: Observation) -> str:
     return f"Each restart stops at {last.usual_label}: {last.summary().error} ({last.error})."
 
 
-def _undone(first: Statement, again: Statement, reason: Cause) -> Cause:
-    why = f"{subject(first)} was executed, and statement {again.number} repeated it, which swapped the tables back."
+def _undone(first: Statement, reason: Cause) -> Cause:
+    why = f"{subject(first)} was executed and then repeated, which swapped the tables back."
     remedy = (
         "Let every attempt begin with a new table, by CREATE OR REPLACE TABLE in place of IF NOT EXISTS, and never "
         "retry the swap by itself."
@@ -190,7 +190,12 @@ def _on_other_replica(seen: Observation, why: str, own: Sequence[Statement], ins
     for change in own:
         if change.changes_definitions and insert.replica not in change.servers and not change.uses_keeper:
             remedy = f"Add{on_cluster(seen)} to every statement that changes a table or view."
-            return Cause("local-ddl", f"{why} {subject(change)} ran only on {change.replica}.", remedy)
+            return Cause(
+                "local-ddl",
+                f"{why} {subject(change)} ran only on {change.replica}.",
+                remedy,
+                statement=change.usual_number,
+            )
     return None
 
 

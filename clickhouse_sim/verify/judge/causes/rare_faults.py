@@ -37,7 +37,7 @@ def still_running(seen: Observation, clean: Observation, *, after_sync: bool = F
         if decisive:
             return Cause(
                 "still-running",
-                f"The program got {first.error} for {hit.place}, but the server executed it only after "
+                f"The client got {first.error} for {hit.place}, but the server executed it only after "
                 f"{decisive[-1].label}.",
                 _after_late_request(seen, clean, first),
             )
@@ -107,7 +107,7 @@ def _is_last_before_restart(seen: Observation, statement: Statement) -> bool:
 def unordered_read(statement: Statement) -> Cause:
     return Cause(
         "unordered-read",
-        f"The program relies on an order of rows that its SQL does not determine. In {statement.label} or another "
+        f"The result depends on an order of rows that the SQL does not determine. In {statement.label} or another "
         "query, they came in another order, as they can after a merge or on another replica.",
         "Give each query and each window (OVER) an ORDER BY that ends with a unique key, also in views.",
     )

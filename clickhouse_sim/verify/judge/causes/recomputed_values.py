@@ -23,8 +23,8 @@ def repeated_update(seen: Observation) -> Cause | None:
         if read & seen.tables_written([hit.attempt]):
             return Cause(
                 "repeated-update",
-                f"Insert {hit.attempt.number} was stored. The program then read its result and computed "
-                f"{retry.label} from it, so the update was applied twice.",
+                f"Insert {hit.attempt.number} was stored, and {retry.label} was computed from its result, "
+                "so the update was applied twice.",
                 "Give the update an insert_deduplication_token that is made from its input, and keep it on retries.",
             )
     return None

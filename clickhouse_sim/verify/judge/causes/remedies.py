@@ -14,8 +14,8 @@ from replica.api.commands import AttachPartition, OptimizeTable, RowSource
 
 FOREGROUND = "Set distributed_foreground_insert = 1"
 REPEATABLE_COPY = (
-    "Copy with REPLACE PARTITION, or into a ReplacingMergeTree. No token stops a repeated INSERT … SELECT once its "
-    "source has merged."
+    "Copy with REPLACE PARTITION, or into a ReplacingMergeTree. No token stops a repeated INSERT … SELECT once the "
+    "parts that it reads have merged."
 )
 _SEQUENTIAL = "select_sequential_consistency = 1"
 

@@ -30,12 +30,15 @@ def deleted_before_retry(seen: Observation, tables: Set[str] | None = None) -> C
             )
             for removal in history.statements[original.statement if original else 0 : attempt.statement - 1]:
                 if removal.deletes_from(table):
-                    return Cause(
-                        "deleted-before-retry",
+                    why = (
                         f"Insert {attempt.number} was deduplicated after {removal.label} had removed its rows from "
-                        f"{seen.tables.shown(table)}. DELETE removes rows, but keeps their deduplication ids.",
-                        TOKEN_AFTER_DELETE,
+                        f"{seen.tables.shown(table)}. DELETE removes rows, but keeps their deduplication ids."
                     )
+                    if not attempt.options.insert_deduplicate:
+                        why += (
+                            " This release ignores insert_deduplicate = 0, because deduplicate_insert overrides it."
+                        )
+                    return Cause("deleted-before-retry", why, TOKEN_AFTER_DELETE)
     return _dropped_by_cache(seen, tables)
 
 

@@ -29,24 +29,24 @@ from replica.api.commands import (
 
 def repeated_statement(seen: Observation, clean: Observation, *, is_changed: bool) -> Cause | None:
     """Find a statement that is not idempotent and was executed twice. `is_changed` means rows with other values."""
-    for first, again in _executed_twice(seen, clean, is_refilled=False):
-        if cause := _repeated(seen, first, again, is_changed=is_changed):
+    for first, _ in _executed_twice(seen, clean, is_refilled=False):
+        if cause := _repeated(seen, first, is_changed=is_changed):
             return cause
     return None
 
 
 def started_over(seen: Observation, clean: Observation) -> Cause | None:
     """Find a job that filled its staging table again after the rows had already reached their table."""
-    for first, again in _executed_twice(seen, clean, is_refilled=True):
+    for first, _ in _executed_twice(seen, clean, is_refilled=True):
         if any(isinstance(command, RenameTable) for command in first.commands):
             return Cause(
                 "swapped-out-table",
-                f"The program started over after {first.label} had been executed. Statement {again.number} therefore "
+                f"The run started over after {first.label} had been executed. Its repetition therefore "
                 "swapped out the rows of the first attempt, not those from before the job.",
                 "Drop the swapped-out table after the swap. To keep the old rows, copy them once before the job. "
                 "If that table does not matter, name the others with --tables.",
             )
-        if cause := _repeated(seen, first, again, is_changed=False):
+        if cause := _repeated(seen, first, is_changed=False):
             return cause
     return None
 
@@ -80,10 +80,11 @@ def updated_own_rows(seen: Observation, clean: Observation, table: str) -> Cause
         if any(again.mutates(name) and not again.deletes_from(name) for name in names):
             return Cause(
                 "repeated-mutation",
-                f"Statement {again.number} repeated {first.label} after the program had inserted its new rows. "
+                f"{subject(first)} was repeated after the new rows had been inserted. "
                 "The repeated insert was deduplicated, so it did not restore their values.",
                 "Exclude the new rows from the UPDATE, for example by their version or load id. If it computes "
                 "values from the current ones, also exclude the rows that it has changed.",
+                statement=first.usual_number,
             )
     return None
 
@@ -156,9 +157,9 @@ def swapped_between(seen: Observation, original: Attempt, retry: Attempt) -> Cau
     return None
 
 
-def _repeated(seen: Observation, first: Statement, again: Statement, *, is_changed: bool) -> Cause | None:
-    got = f"although the program got {first.error}" if first.error else "and acknowledged"
-    what = f"{subject(first)} was executed, {got}. Statement {again.number} repeated it"
+def _repeated(seen: Observation, first: Statement, *, is_changed: bool) -> Cause | None:
+    got = f"although the client got {first.error}" if first.error else "and acknowledged"
+    what = f"{subject(first)} was executed, {got}. It was then repeated"
     for command in first.commands:
         if isinstance(command, RenameTable):
             return Cause(
@@ -172,6 +173,7 @@ def _repeated(seen: Observation, first: Statement, again: Statement, *, is_chang
                 f"{what}, which changed the rows a second time.",
                 "Assign values that do not depend on the current ones, or add a condition that the first "
                 "execution makes false.",
+                statement=first.usual_number,
             )
         if isinstance(command, MovePartition) or (isinstance(command, ReplacePartition) and not command.replace):
             return Cause(

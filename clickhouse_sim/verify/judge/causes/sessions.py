@@ -33,7 +33,7 @@ def lost_session(seen: Observation, *, only_tables: bool = False, settings: Set[
                 return Cause(
                     "lost-session",
                     f"The effect of {first.label} belonged to a session, and the connection closed at statement "
-                    f"{closed.number}. {end}. The program continued without that effect.",
+                    f"{closed.number}. {end}. The later statements ran without that effect.",
                     _WITHOUT_SET if first.is_read else _RECREATE,
                 )
     return None
@@ -47,7 +47,7 @@ def refilled_temporary_table(seen: Observation, clean: Observation) -> Cause | N
         if change.is_insert:
             fills[change.replica, change.sql] += 1
             if fills[change.replica, change.sql] > usual[change.sql] > 0:
-                why = f"The program filled a temporary table again in {change.label}."
+                why = f"A temporary table was filled again in {change.label}."
                 return Cause("surviving-session", f"{why} In the same session, it keeps its earlier rows.", _RECREATE)
         elif not (change.is_read or change.facts.if_not_exists):
             fills.clear()

@@ -8,7 +8,7 @@ from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
-from clickhouse_sim.verify.judge.causes.remedies import FOREGROUND, safe_retry, sentences, sync_all
+from clickhouse_sim.verify.judge.causes.remedies import FOREGROUND, safe_retry, sentences, subject, sync_all
 from clickhouse_sim.verify.judge.tables.shards import STABLE_KEY, by_chance
 from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import InsertStatus
@@ -47,7 +47,7 @@ def _other_shard(explanation: str) -> Cause:
     return Cause(
         "other-shard",
         f"{explanation} Each shard has its own rows and deduplication ids, and only --routing failover-in-shard or "
-        "sticky keeps the program in one.",
+        "sticky keeps a client in one.",
         "Use a Distributed table with a key such as cityHash64(id), instead of the local tables.",
     )
 
@@ -63,7 +63,7 @@ def scattered_rows(seen: Observation, found: Sequence[Difference]) -> Cause | No
     local = [each for each in seen.history.statements if _is_local(each)]
     for later in local:
         if shard_of(later.replica) != shard_of(local[0].replica):
-            return _other_shard(f"The program began on {local[0].replica}, but {later.label} ran on {later.replica}.")
+            return _other_shard(f"The run began on {local[0].replica}, but {later.label} ran on {later.replica}.")
     return None
 
 
@@ -120,7 +120,7 @@ def overtaken_rows(seen: Observation) -> Cause | None:
             sync = f"Run {sync_all(seen, seen.tables.shown(table))} before the read."
             return Cause(
                 "queued-rows",
-                f"The program used {table} in {each.label} while rows of {writes[0].label} were in a send queue.",
+                f"{subject(each)} used {table} while rows of {writes[0].label} were in a send queue.",
                 sentences(f"{FOREGROUND}.", sync if seen.has_replicas and seen.has_replicated_table else ""),
             )
     return None

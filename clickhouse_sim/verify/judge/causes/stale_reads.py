@@ -89,6 +89,7 @@ def _stale_read(seen: Observation, statement: Statement, table: str, writes: lis
             "unfinished-mutation",
             f"{read} before the mutation of {writes[0].label} had finished. {why}.",
             sentences(_REPEAT_MUTATION, _all_shards(seen, writes)),
+            statement=writes[0].usual_number,
         )
     is_hasty = any(_returns_at_once(write) for write in writes)
     remedy = sentences(
@@ -101,9 +102,11 @@ def _stale_read(seen: Observation, statement: Statement, table: str, writes: lis
         remedy = copy_once(seen, statement)
     write = next((each for each in reversed(writes) if not _is_alter(each)), writes[-1])
     if write.replica not in stale_on:
-        return Cause("stale-read", f"{read}, which had not yet replicated {write.label}.", remedy)
-    reason = "With alter_sync = 0, it returns before it is executed." if _returns_at_once(write) else ""
-    return Cause("stale-read", sentences(f"{read} before {write.label} had taken effect there.", reason), remedy)
+        why = f"{read}, which had not yet replicated {write.label}."
+    else:
+        reason = "With alter_sync = 0, it returns before it is executed." if _returns_at_once(write) else ""
+        why = sentences(f"{read} before {write.label} had taken effect there.", reason)
+    return Cause("stale-read", why, remedy, statement=statement.usual_number)
 
 
 def _stale_schema(seen: Observation, statement: Statement, where: str, alter: Statement) -> Cause:
@@ -116,7 +119,7 @@ def _stale_schema(seen: Observation, statement: Statement, where: str, alter: St
         "Values for columns that a replica lacks can be skipped silently." if is_written else "",
     )
     remedy = "Set alter_sync = 2 for the ALTER, so that it waits for every replica."
-    return Cause("stale-schema", why, sentences(remedy, _all_shards(seen, [alter])))
+    return Cause("stale-schema", why, sentences(remedy, _all_shards(seen, [alter])), statement=alter.usual_number)
 
 
 def _all_shards(seen: Observation, writes: list[Statement]) -> str:
@@ -138,8 +141,9 @@ def _stale_subquery(seen: Observation, statement: Statement) -> Cause:
     return Cause(
         "stale-subquery",
         f"Each replica evaluates the subquery of {statement.label} on its own copy, when it gets to it. "
-        f"One copy of {', '.join(tables)} had other rows than the program had left there.",
+        f"One copy of {', '.join(tables)} had other rows than the earlier statements had left there.",
         fresh_subquery(seen, tables[0] if len(tables) == 1 else "TABLE"),
+        statement=statement.usual_number,
     )
 
 

@@ -165,7 +165,7 @@ def test_a_row_between_an_update_and_the_new_query_has_neither_effect(migrate):
     separate_rows = SCHEMA.replace("ReplicatedSummingMergeTree", "ReplicatedMergeTree")
     missed = migrate(f"{LIVE} --replicas 1 --statement 1", query_first, separate_rows)
     assert finding(missed) == ("wrong rows", "live-insert")
-    assert "wait until the inserts" in cause(missed)["remedy"]
+    assert "fail while an older insert is running" in cause(missed)["remedy"]
     killing = query_first.replace("events;", f"events; {LOCAL_KILL}")
     assert finding(migrate(f"{LIVE} --replicas 1 --statement 1", killing, separate_rows)) == (
         "duplicated",
@@ -260,8 +260,7 @@ def test_an_insert_that_spans_a_new_view_and_its_backfill_misses_both(migrate):
     assert finding(lost) == OPEN_INSERT
     assert failures(lost)[0]["moment"] == "during"
     assert not failures(lost)[0]["confirm"]
-    after, kill = re.search(r"after statement (\d+).*(KILL QUERY.*SYNC)", cause(lost)["remedy"]).groups()
-    assert after == "2"
+    kill = re.search(r"KILL QUERY[^;]*", cause(lost)["remedy"])[0]
     assert finding(migrate(f"{LIVE} --statement 2", f"{LARGE_VIEW} {kill}; {LARGE_BACKFILL}")) == PASSED
 
 

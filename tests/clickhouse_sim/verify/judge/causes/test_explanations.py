@@ -239,7 +239,7 @@ def test_a_repeated_batch_is_recognized_when_threads_swap_the_batches():
         insert(seen, id=number, line=f"line {number}", level="INFO", trace=f"y{number}")
     fail(seen, insert(seen, table="sources", id=1))
     insert(seen, id=1, line="line 1", level="INFO", trace="z")
-    assert "also repeated insert 1" in cause(seen, clean, duplicated=1).explanation
+    assert "insert 1 was repeated too" in cause(seen, clean, duplicated=1).explanation
 
 
 def test_a_cause_names_the_stale_lookup_that_led_to_the_retry():

@@ -22,7 +22,7 @@ run("INSERT INTO events FORMAT CSV\\n0,header\\n1,one", session_id="s")
 """
     result = verify("--faults lost-response --position 1", program, STAGING)
     assert finding(result) == ("duplicated", "rebuilt-batch")
-    assert "The program also lost a session. The effect of statement 1 (SET input_format" in result.stdout
+    assert "A session was lost too. The effect of statement 1 (SET input_format" in result.stdout
 
 
 @pytest.mark.parametrize(
