@@ -28,7 +28,7 @@ from clickhouse_sim.verify.coverage import (
     Cells,
     Verdict,
 )
-from clickhouse_sim.verify.history.conditions import Conditions, OtherClientConditions
+from clickhouse_sim.verify.history.conditions import Conditions, OtherClientConditions, StatementConditions
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Injection, parse_schedule
 from clickhouse_sim.verify.history.tables import Stated
@@ -41,6 +41,7 @@ from clickhouse_sim.verify.judge.clean_runs import (
     with_other_addresses,
 )
 from clickhouse_sim.verify.judge.judgement import Judgement, inconclusive
+from clickhouse_sim.verify.judge.rules.migration import is_migration
 from clickhouse_sim.verify.judge.tables.live_tables import live_tables
 from clickhouse_sim.verify.migration.preparation import Prepared, prepare
 from clickhouse_sim.verify.options import Options, without_password
@@ -56,6 +57,7 @@ from clickhouse_sim.verify.search.baseline import Baseline
 from clickhouse_sim.verify.search.execution.execution import Execution
 from clickhouse_sim.verify.search.execution.jobs import Backends
 from clickhouse_sim.verify.search.execution.shortcuts import Mode, Shortcuts
+from clickhouse_sim.verify.search.migration_rules import check_migration
 from clickhouse_sim.verify.search.plan.stages import Purpose, Stages
 from clickhouse_sim.verify.search.plan.sweeps import Decision
 from clickhouse_sim.verify.search.plan.table import Ending, Plan, tabulated
@@ -246,18 +248,29 @@ class _Verification:
             check_sources(options, first)
         if not (second := self._second_run(backend, first)):
             return None
+        checked = check_migration(backend, second, options.script, partial(self._restore, backend))
         if self.shortcuts.find_checkpoints(partial(self._work_of_a_run, backend, first)):
             return self.run_without_faults(backend)
         baseline = Baseline(options, first, second, self.work)
         clean, again = baseline.clean, baseline.again
         self._describe(clean)
         report.notes += baseline.notes
+        report.changes = checked.changes
         judgements = baseline.judgements(backend, self.shortcuts.launcher())
         if not (self._add_clean(clean, judgements[0]) and self._add_clean(again, judgements[1])):
             return None
+        if broken := [judgement for judgement in checked.judgements if judgement.is_wrong]:
+            for judgement in broken:
+                self._add_clean(again, judgement)
+            return None
         report.notes += notes_of_baseline(options, clean)
-        self.add_gaps(list(map(self._gap, baseline.gaps())))
+        unchecked = [judgement.reason for judgement in checked.judgements if judgement.reason]
+        self.add_gaps(list(map(self._gap, [*unchecked, *baseline.gaps(checked.merging)])))
         return baseline
+
+    def _restore(self, backend: Backend) -> None:
+        """Leave the tables as the schema and the setup make them, by a run that sends nothing."""
+        observe(backend, replace(self.options, command=("/bin/sh", "-c", ":")), Conditions(), Stated())
 
     def add_gaps(self, gaps: Sequence[Run]) -> None:
         """Add gaps that are known before any fault. Those of a migration are shown at once, and end `--fail-fast`."""
@@ -292,11 +305,11 @@ class _Verification:
         """Return a run in a later second if it is usable. Otherwise report it, or a mistake in the first run."""
         tick = (first.settled_at // _CLOCK_TICK_SECONDS + 1) * _CLOCK_TICK_SECONDS  # timestamps must differ
         time.sleep(max(0, tick - time.time()))
-        second = self._observe(
-            backend,
-            Conditions(others=OtherClientConditions(sampled=list(live_tables(self.options, first)))),
-            first.stated,
+        conditions = Conditions(
+            statements=StatementConditions(is_migration=is_migration(first)),
+            others=OtherClientConditions(sampled=list(live_tables(self.options, first))),
         )
+        second = self._observe(backend, conditions, first.stated)
         judgement = judge_clean(second)
         is_only_ddl = judgement.passed and first.attempts and not second.attempts
         if judgement.passed and not is_only_ddl:

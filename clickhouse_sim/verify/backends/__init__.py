@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Protocol
 
 from clickhouse_sim.verify.history.conditions import BackendConditions
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.places import Places
 from clickhouse_sim.verify.history.statements import History
-from clickhouse_sim.verify.history.tables import Stated
+from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.injection.listener import Listener
 
 
@@ -38,5 +39,11 @@ class Backend(Protocol):
 
     def finish(self, exit: Exit, first: Stated | None) -> Observation:
         """End the faults, let the replicas settle and read the tables. `first` is from the first run."""
+
+    def query(self, server: str, sql: str) -> Sequence[Sequence[object]]:
+        """Run a statement of verify's own after `finish`, and wait for its rows. Raises ClickHouseError."""
+
+    def read(self) -> Tables:
+        """Read the rows and definitions before `start`, or again after `finish`. Raises ClickHouseError."""
 
     def close(self) -> None: ...

@@ -51,6 +51,7 @@ class StatementConditions:
     usual_keys: Set[int] = frozenset()  # the values of sharding keys that occurred in both runs; see `Placement`
     first_part: int = 0  # the number of statements before --more-input ran
     reads_definitions: bool = True  # they are compared only if the program changes any
+    is_migration: bool = False  # the tables are also read before the run
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

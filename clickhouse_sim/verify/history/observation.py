@@ -69,6 +69,7 @@ class Observation:
     blind_spots: Sequence[Cause] = ()
     may_have_dropped_rows: bool = False  # by deduplication, which the attempts do not show in full
     is_proxied: bool = False  # the run used real servers
+    is_migration: bool = False  # the statements are those of --migration
     advice: str = ""  # the backend's remedy for the last statement that a server refused
 
     @property

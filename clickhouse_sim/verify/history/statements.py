@@ -20,7 +20,7 @@ from clickhouse_sim.verify.history.facts import Facts
 from clickhouse_sim.verify.history.live_rows import LiveRows
 from clickhouse_sim.verify.history.schedule import FileChange, Injection, Place
 from clickhouse_sim.verify.history.scope import Scope
-from clickhouse_sim.verify.history.tables import Definitions
+from clickhouse_sim.verify.history.tables import Definitions, Tables
 from clickhouse_sim.verify.history.traffic import Traffic
 from clickhouse_sim.verify.report import PROGRAM, Difference, StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import one_line
@@ -423,6 +423,7 @@ class History:
         self.started = 0.0  # the time.monotonic() of the program's first start
         self.definitions: list[Facts] = []  # of the tables and functions at the start of a run without faults
         self.initial: Definitions = {}  # the tables and views then
+        self.before: Tables | None = None  # their rows too, with `StatementConditions.is_migration`
         self.samples: dict[str, LiveRows] = {}  # by each table of `OtherClientConditions.sampled`
         self.live_error = ""  # why the last attempt of the live insert failed
         self.skipped_waits: list[Hit] = []  # those that did not wait for the next second

@@ -95,6 +95,7 @@ class Tables:
     `distributed` names the Distributed tables, which `shown` maps to their local ones.
     `partition_columns` are the columns that each table's partition key depends on.
     `without_effect` describes what was declared but does nothing here, and `keeper_maps` are not compared.
+    `objects` are those of each server by name, with a function as `function f` and a database as `database d`.
     """
 
     contents: Mapping[str, Contents]
@@ -104,6 +105,7 @@ class Tables:
     without_effect: tuple[str, ...] = ()
     keeper_maps: tuple[str, ...] = ()
     definitions: Definitions = field(default_factory=dict)
+    objects: Mapping[str, Mapping[str, Definition]] = field(default_factory=dict)
 
     def shown(self, table: str) -> str:
         return self.views.get(table, table)

@@ -55,11 +55,15 @@ def judge_clean(seen: Observation) -> Judgement:
     if found := unfinished(seen):
         return found
     errors = [f" An INSERT failed: {each.message} ({each.name})." for each in seen.failed_inserts[:1]]
+    refused = [each for each in reversed(seen.history.statements) if each.refusal]
+    if seen.exit.status and seen.is_migration and refused:
+        why = f"Even without a fault, {refused[0].label} fails: {refused[0].summary().error} ({refused[0].error})."
+        remedy = seen.advice or "Correct it. If it needs a table that no earlier file creates, add that to --schema."
+        cause = Cause("program-failed", why, remedy, statement=refused[0].number)
+        return Judgement(Verdict.INCONCLUSIVE, cause, gap=cause.kind)
     if seen.exit.status:
         errors = errors or [
-            f" The server refused {each.label}: {each.summary().error} ({each.error})."
-            for each in reversed(seen.history.statements)
-            if each.refusal
+            f" The server refused {each.label}: {each.summary().error} ({each.error})." for each in refused
         ]
         why = f"The program exited with status {seen.exit.status} although there was no fault.{''.join(errors[:1])}"
         remedy = "See its output. If it needs tables, pass them with --schema."
@@ -79,7 +83,7 @@ def judge_clean(seen: Observation) -> Judgement:
     if seen.has_abandoned_insert:
         return CLIENT_TIMEOUT
     changes = (isinstance(each, Mutate | PartitionCommand | RenameTable) for each in seen.history.commands())
-    if seen.attempts or any(changes) or changes_schema(seen):
+    if seen.is_migration or seen.attempts or any(changes) or changes_schema(seen):
         return PASSED
     remedy = (
         "Make it connect to $CLICKHOUSE_URL or $CLICKHOUSE_NATIVE_PORT, or use --port or --native-port. "
@@ -150,8 +154,8 @@ def judge_rows(seen: Observation, deduplication: Judgement | None = None) -> Jud
     if seen.exit.timed_out_at:
         why = "The query of --until was not true before the timeout, although there was no fault."
         return inconclusive("until-not-reached", why, "Correct the query, or raise --timeout.")
-    is_only_ddl = changes_schema(seen) and not seen.attempts
-    if not (is_only_ddl or seen.stated.tables or any(each.rows for each in seen.tables.contents.values())):
+    needs_no_rows = seen.is_migration or (changes_schema(seen) and not seen.attempts)
+    if not (needs_no_rows or seen.stated.tables or any(each.rows for each in seen.tables.contents.values())):
         return inconclusive(
             "no-rows", "All compared tables are empty after the run.", "Do not drop or expire the inserted rows."
         )
@@ -318,7 +322,7 @@ def judge_repetition(first: Observation, again: Observation, keys: Keys) -> Judg
         names = ", ".join(f"`{name}`" for name in varying)
         places.append(f"{table} ({names})" if varying else table)
     remedy = (
-        "Make the program read the same input in every run, and write a column that identifies each row. "
+        "Use the same input in every run, and write a column that identifies each row. "
         "Leave out a table that does not matter with --tables."
     )
     return inconclusive(

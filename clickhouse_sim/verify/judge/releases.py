@@ -117,7 +117,7 @@ class EarlierReleases:
             return _gap(f"The server refuses {refused.label}: {refused.summary().error} ({refused.error}).")
         if judgement.reason:
             return _gap(f"After {faults}: {judgement.reason.explanation}")
-        return _gap(f"After {faults}, the program does not finish.")
+        return _gap(f"After {faults}, the run does not finish.")
 
     def _clock_gap(self, earlier: Observation) -> Cause | None:
         """Return the gap if only the old block ids make a retry depend on the current minute, hour or date."""

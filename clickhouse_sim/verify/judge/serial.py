@@ -52,7 +52,7 @@ def judge_usable(serial: Observation) -> Judgement | None:
         return _refused(serial)
     if serial.exit.status and (cell := serial.conditions.other_client):
         if cell.table:
-            why = f"The program fails if {cell.table} has the live rows from the start."
+            why = f"A statement fails if {cell.table} has the live rows from the start."
             return inconclusive(LIVE_ROWS, why, _other_rows(cell.table))
         why = f"The command of --second-copy exited with status {serial.exit.status} when it ran first."
         return inconclusive("gave-up", why, "See its output, and make it work by itself.")
@@ -74,14 +74,14 @@ def disconnected_view(table: str, clean: Observation, after: Observation, keys: 
         for rename in clean.history.statements:
             if any(old == view.source and not is_exchange for old, _, is_exchange in rename.renames()):
                 why = (
-                    f"Rows that are inserted into {table} after the program never reach {target}, because "
+                    f"Rows that are inserted into {table} afterwards never reach {target}, because "
                     f"{rename.label} has disconnected the view {view.name} from {view.source}."
                 )
                 remedy = (
                     "Swap the tables with EXCHANGE TABLES, which keeps the views of a name. Pause the writers "
                     "meanwhile, and state that with --live none."
                 )
-                return Judgement(Verdict.LOST, Cause("disconnected-view", why, remedy))
+                return Judgement(Verdict.LOST, Cause("disconnected-view", why, remedy, statement=rename.number))
     return None
 
 
@@ -159,7 +159,7 @@ def _distance(table: str, expected: Tables, found: Tables, keys: Keys) -> int:
 
 def _refused(seen: Observation) -> Judgement:
     table = seen.conditions.other_client.table if seen.conditions.other_client else ""
-    why = f"Even after the program has ended, the live insert into {table} is refused: {seen.history.live_error}."
+    why = f"Even after the last statement, the live insert into {table} is refused: {seen.history.live_error}."
     return inconclusive(LIVE_ROWS, why, _other_rows(table))
 
 

@@ -14,7 +14,14 @@ from clickhouse_sim.verify.migration.files import FileStatement, statements_in
 from clickhouse_sim.verify.migration.history import Replay, is_replayed
 from clickhouse_sim.verify.migration.names import connected, is_about_table, named
 from clickhouse_sim.verify.migration.selection import Selection, selected
-from clickhouse_sim.verify.migration.servers import clusters_of, is_unstated, macros_of, shows_replicas
+from clickhouse_sim.verify.migration.servers import (
+    clusters_of,
+    has_replicated_engine,
+    is_unstated,
+    last_cluster,
+    macros_of,
+    shows_replicas,
+)
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.options.script import Script, Step
@@ -42,7 +49,7 @@ def prepare(path: Path, options: Options) -> Prepared:
         [each for file in files.values() for each in file] for files in (selection.history, selection.new)
     )
     summary = Migration(selection.runner, len(selection.history), tuple(map(str, selection.new)))
-    options = replace(options, script=_script(selection))
+    options = replace(options, script=_script(selection, [*schema, *history, *new]))
     if not new:
         return Prepared(options, "", summary, selection.gaps)
     if is_unstated(options) and not shows_replicas(schema, history, new):
@@ -72,7 +79,7 @@ def prepare(path: Path, options: Options) -> Prepared:
         return Prepared(options, _joined(statements), summary, [*selection.gaps, *replay.gaps(named_by_new)])
 
 
-def _script(selection: Selection) -> Script:
+def _script(selection: Selection, every: Sequence[FileStatement]) -> Script:
     steps: list[Step] = []
     for path, statements in selection.new.items():
         file_start, section_starts = len(steps), dict[int, int]()
@@ -81,7 +88,7 @@ def _script(selection: Selection) -> Script:
             description = named(each.text.sql).statement
             changes_session = description is not None and description.kind is Kind.SESSION
             steps.append(Step(each.text.with_data, str(path), each.line, file_start, section_start, changes_session))
-    return Script(selection.runner, tuple(steps))
+    return Script(selection.runner, tuple(steps), last_cluster(every), has_replicated_engine(every))
 
 
 def _named_by_options(options: Options) -> list[str]:

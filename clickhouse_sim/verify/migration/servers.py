@@ -29,7 +29,12 @@ def shows_replicas(
     statements = [*schema, *history, *new]
     if any(tree.get("cluster") for tree in _trees(statements, "cluster")):
         return True
-    return _has_replicated_engine([*schema, *new]) and not _has_replicated_engine(history)
+    return has_replicated_engine([*schema, *new]) and not has_replicated_engine(history)
+
+
+def last_cluster(statements: Sequence[FileStatement]) -> str:
+    """Return the name in the last ON CLUSTER, or an empty string."""
+    return next((str(tree["cluster"]) for tree in _trees(reversed(statements), "cluster") if tree.get("cluster")), "")
 
 
 def clusters_of(history: Sequence[FileStatement], needed: Iterable[FileStatement]) -> list[str]:
@@ -49,7 +54,7 @@ def macros_of(statements: Iterable[FileStatement]) -> list[str]:
     return list(dict.fromkeys(name for text in texts for name in macro_names(text)))
 
 
-def _has_replicated_engine(statements: Iterable[FileStatement]) -> bool:
+def has_replicated_engine(statements: Iterable[FileStatement]) -> bool:
     engines = (engine for tree in _trees(statements, "replicated") for engine in engines_in(tree))
     return any(engine["name"].startswith("Replicated") for engine in engines)
 

@@ -40,7 +40,13 @@ class Step(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """The new files, which are verified as one migration."""
+    """The new files, which are verified as one migration.
+
+    The last fields describe all files, also the tables that the runs do not load. `cluster` is that of the last
+    ON CLUSTER.
+    """
 
     runner: Runner
     steps: tuple[Step, ...]
+    cluster: str = ""
+    has_replicated_tables: bool = False

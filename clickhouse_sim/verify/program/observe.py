@@ -69,7 +69,7 @@ def observe(
     seen = backend.finish(supervisor.run(), first)
     if supervisor.recovery:
         supervisor.recovery.name_places()
-    return replace(seen, conditions=conditions)
+    return replace(seen, conditions=conditions, is_migration=bool(options.migration))
 
 
 class _Supervisor:

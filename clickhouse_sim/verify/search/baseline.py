@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
 from dataclasses import replace
 from functools import partial
 from itertools import pairwise
@@ -73,6 +73,7 @@ class Baseline:
         self._raw = (first.tables, second.tables)
         self._replicated = replicated_tables(first)
         self._untested_lag = untested_lag(first, self._replicated, options)
+        first.history.before = second.history.before
         first.history.keep_common_words(second.history)
         self.places = Places(first.history, second.history)
         self.clean, self.again = self._compared(first, strict=True), self._compared(second)
@@ -167,10 +168,13 @@ class Baseline:
             self._later_statements = later_statements(self.clean, longer)
         return judgement, judge_stated(self.again) if repetition.passed else repetition
 
-    def gaps(self) -> list[Cause]:
-        """Return the gaps that the runs without faults show. Call after `judgements`."""
+    def gaps(self, merging: Set[str]) -> list[Cause]:
+        """Return the gaps that the runs without faults show. Call after `judgements`.
+
+        The rows that merge in the tables of `merging` are already reported.
+        """
         causes = [*gaps(self.clean, self._raw[1], self._options), *clock_partitions(self.clean, self._clock)]
-        causes += [*merged_rows(self.clean), *self._clock_values.gaps()]
+        causes += [*merged_rows(self.clean, merging), *self._clock_values.gaps()]
         return [*causes, *filter(None, (self._later_statements, self._untested_lag))]
 
     def _deduplication(self, backend: Backend, launcher: Launcher) -> Judgement:

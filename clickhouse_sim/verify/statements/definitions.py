@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import lru_cache
 
 from clickhouse_sim.sql.text.references import references
-from clickhouse_sim.verify.history.tables import Definition, Definitions
+from clickhouse_sim.verify.history.tables import Definition, Definitions, Tables
 from clickhouse_sim.verify.statements.description import engines_in
 from replica.api.errors import ClickHouseError
 from replica.definition.metadata.releases import OLDEST, table_defaults
@@ -24,6 +25,30 @@ def definitions_in(statements: Iterable[str]) -> Definitions:
         if not definition.name.partition(".")[2].startswith(".inner"):
             found[definition.name][definition] += 1
     return dict(found)
+
+
+def with_definitions(tables: Tables, statements: Mapping[str, Sequence[str]]) -> Tables:
+    """Add the definitions and the objects. `statements` are the CREATE statements of each server."""
+    definitions = definitions_in(sql for each in statements.values() for sql in each)
+    objects = {}
+    for server, created in statements.items():
+        others = {each.name: each for each in filter(None, map(_other_object, created))}
+        objects[server] = {name: next(iter(each)) for name, each in definitions_in(created).items()} | others
+    return replace(tables, definitions=definitions, objects=objects)
+
+
+@lru_cache(maxsize=1024)
+def _other_object(sql: str) -> Definition | None:
+    """Return the definition of a function or a database."""
+    try:
+        tree = parse(sql) if sql else {}
+    except ClickHouseError:
+        return None
+    if "function_name" in tree:
+        return Definition(f"function {tree['function_name']['name']}", sql, sql)
+    if tree.get("database") and not tree.get("table"):
+        return Definition(f"database {tree['database']}", sql, sql)
+    return None
 
 
 def as_in_current_release(found: Definitions, *usual: Definitions) -> Definitions:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import time
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -15,7 +16,12 @@ from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.authority import Authority
 from clickhouse_sim.verify.backends.model.declared import other_writers
 from clickhouse_sim.verify.backends.model.recording.recording import RecordingServer, load_dictionaries, observed
-from clickhouse_sim.verify.backends.model.tables.contents import Unused, read_definitions, read_tables
+from clickhouse_sim.verify.backends.model.tables.contents import (
+    Unused,
+    definitions_by_server,
+    read_definitions,
+    read_tables,
+)
 from clickhouse_sim.verify.backends.model.tables.expectations import check_options, read_stated
 from clickhouse_sim.verify.backends.model.tables.goal import goal_rows
 from clickhouse_sim.verify.backends.model.trial import Trial
@@ -31,7 +37,7 @@ from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.reading.inputs import as_usage_error
 from clickhouse_sim.verify.reading.stated import invalid_goal, is_reached
 from clickhouse_sim.verify.report import Cause
-from clickhouse_sim.verify.statements.definitions import definitions_in
+from clickhouse_sim.verify.statements.definitions import definitions_in, with_definitions
 from clickhouse_sim.verify.statements.description import facts_of
 from replica.api import errors
 from replica.definition.metadata.releases import CURRENT, NEWEST, is_earlier
@@ -41,8 +47,7 @@ _SETTLE_SECONDS = 60.0
 _STATEMENTS_PER_COLLECTION = 500
 _UNSUPPORTED = ("NOT_IMPLEMENTED", "UNKNOWN_STORAGE", "UNKNOWN_DATABASE_ENGINE", "ACCESS_DENIED")
 _USE_SERVER = (
-    "The model does not support this. Verify the program without it, or on a real server with "
-    "--against http://localhost:8123."
+    "The model does not support this. Verify without it, or on a real server with --against http://localhost:8123."
 )
 
 
@@ -114,6 +119,9 @@ class ModelBackend:
             created = list(read_definitions(cluster))
             trial.history.definitions += map(facts_of, set(created))
             trial.history.initial = definitions_in(created)
+        if trial.conditions.statements.is_migration:
+            with as_usage_error("The tables cannot be read before the migration"):
+                trial.history.before = self.read()
         cluster.call(load_dictionaries(trial, cluster.replicas), _SETTLE_SECONDS)
         cluster.failed_inserts.clear()
         cluster.has_abandoned_insert = False
@@ -141,7 +149,7 @@ class ModelBackend:
             trial.is_comparing = True
             tables = read_tables(cluster, self._unused)
             if trial.conditions.statements.reads_definitions:
-                tables = replace(tables, definitions=definitions_in(read_definitions(cluster)))
+                tables = with_definitions(tables, definitions_by_server(cluster))
             trial.is_comparing = False  # an assertion about the rows of a refresh must not pass for lack of them
             if (first or exit.status == 0) and not trial.refused_use:
                 stated = read_stated(cluster, self._options, tables, first)
@@ -168,6 +176,17 @@ class ModelBackend:
             advice=_USE_SERVER if trial.history.last_refusal() in _UNSUPPORTED else self._authority.advice(),
         )
         return seen if trial.conditions.schedule else replace(seen, blind_spots=self._other_writers(seen))
+
+    def query(self, server: str, sql: str) -> Sequence[Sequence[object]]:
+        self._trial.is_recording = False
+        return self._cluster.sql(f"SET async_insert = 0, distributed_foreground_insert = 1; {sql}", server)
+
+    def read(self) -> Tables:
+        self._trial.is_comparing = True
+        try:
+            return with_definitions(read_tables(self._cluster, self._unused), definitions_by_server(self._cluster))
+        finally:
+            self._trial.is_comparing = False
 
     def _other_writers(self, seen: Observation) -> list[Cause]:
         used = seen.tables_written(seen.attempts).union(*(each.reads for each in seen.history.statements))

@@ -58,7 +58,7 @@ def other_writers(views: Views, used: Set[str]) -> Iterator[Cause]:
     for writer, names in writers.items():
         if shared := sorted(used & {".".join(name) for name in names}):
             why = f"In production, the {writer} also writes to {shared[0]}. It did not run here."
-            remedy = "Check that the program neither removes that writer's rows nor takes them for its own."
+            remedy = "Check that no statement removes that writer's rows or takes them for its own."
             yield Cause("other-writer", why, f"{remedy} Or give it a table of its own.")
 
 

@@ -312,9 +312,7 @@ class Trial:
         The run has no verdict, even if the program ignores the error: on ClickHouse, it would have gone on.
         """
         why = f"The model refused {statement.label}: {error.message}."
-        remedy = (
-            "Verify the program without that statement, or on a real server with --against http://localhost:8123."
-        )
+        remedy = "Verify without that statement, or on a real server with --against http://localhost:8123."
         self.refused_use = self.refused_use or Cause("refused-statement", why, remedy)
 
     def _watch(self, statement: Statement) -> None:

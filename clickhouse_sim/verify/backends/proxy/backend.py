@@ -47,12 +47,13 @@ from clickhouse_sim.verify.reading.connection import Server
 from clickhouse_sim.verify.reading.inputs import as_usage_error
 from clickhouse_sim.verify.reading.stated import check_options, is_reached, read_stated
 from clickhouse_sim.verify.report import Cause
-from clickhouse_sim.verify.statements.definitions import definitions_in
+from clickhouse_sim.verify.statements.definitions import definitions_in, with_definitions
 from clickhouse_sim.verify.statements.description import Description, context_after, describe, engines_in, facts_of
 from replica.api.errors import AccessDenied, ClickHouseError, SqlSyntaxError
 from replica.protocol.quoting import backquote
 
 _FOR_OWN_QUERY = "verify itself needs that grant for this program, so give it to the account on each server"
+_AWAITED = {"async_insert": "0", "insert_distributed_sync": "1"}
 
 
 class ServerBackend:
@@ -124,6 +125,8 @@ class ServerBackend:
                 created = list(read_definitions(self._ledgers))
                 trial.history.definitions += map(facts_of, set(created))
                 trial.history.initial = definitions_in(created)
+            if trial.conditions.statements.is_migration:
+                trial.history.before = self._tables()
         trial.start()
 
     def catch_up(self) -> None:
@@ -165,6 +168,23 @@ class ServerBackend:
             seen, failed_inserts=tuple(trial.failed_inserts), has_abandoned_insert=trial.has_abandoned_insert
         )
 
+    def query(self, server: str, sql: str) -> Sequence[Sequence[object]]:
+        """Send it through the proxy, so that the guard and the ledger cover it."""
+        self._trial.is_recording = False
+        chosen = self._trial.ledgers[server].server
+        settings = {name: value for name, value in _AWAITED.items() if name in chosen.settings}
+        return _entrance(chosen, self._proxy).rows(sql, **settings)
+
+    def read(self) -> Tables:
+        with self._trial.bookkeeping():
+            for ledger in self._ledgers:
+                ledger.refresh()
+            return self._tables()
+
+    def _tables(self) -> Tables:
+        statements = {ledger.server.name: list(read_definitions([ledger])) for ledger in self._ledgers}
+        return with_definitions(read_tables(self._ledgers), statements)
+
     def _settled(self, seen: Observation, first: Stated | None) -> Observation:
         trial, statements = self._trial, len(seen.history.statements)
         for ledger in self._ledgers:
@@ -173,10 +193,7 @@ class ServerBackend:
         trial.lag.release()
         self._flush()
         trial.lag.settle()
-        settled_at, definitions = time.time(), definitions_in(read_definitions(self._ledgers))
-        seen = replace(
-            seen, settled_at=settled_at, tables=replace(read_tables(self._ledgers), definitions=definitions)
-        )
+        seen = replace(seen, settled_at=time.time(), tables=self._tables())
         seen = replace(seen, may_have_dropped_rows=self._conclude_inserts())
         if (first or seen.exit.status == 0) and not trial.unfollowed:
             reader = SettledServers(self._ledgers, self._options.database, seen.tables)

@@ -25,7 +25,7 @@ from replica.definition.sql_engine.syntax import Node, children, parse
 
 _GAP = "clock-partition"
 _REMEDY = (
-    "Remove that call. Use a value from the input, or one that the program computes once per batch, keeps "
+    "Remove that call. Use a value from the input, or one that the client computes once per batch, keeps "
     "across restarts, and sends in every row. To keep a default that is just the current time or date, send the "
     "column, and verify with times at least three days old."
 )

@@ -136,10 +136,17 @@ def _without_rows(clean: Observation, options: Options) -> Cause | None:
     """Return a gap if all tables are empty, although the program copies or mutates rows, or may be a loader."""
     if clean.stated.tables or any(table.rows for table in clean.tables.contents.values()):
         return None
+    earlier = clean.history.before.contents if clean.history.before else {}
+    if clean.is_migration and any(table.rows for table in earlier.values()):
+        return None  # it has removed them
     for statement in clean.history.statements:
+        used = {clean.tables.shown(name) for name in (*statement.reads, *map(".".join, statement.facts.tables))}
+        if clean.is_migration and used.isdisjoint(earlier):
+            continue  # a new table is empty in production too
         if statement.is_copy or any(isinstance(command, Mutate) for command in statement.commands):
             why = f"All tables are empty, so {statement.label} had no rows to lose or duplicate."
-            return Cause("no-rows", why, "Add an INSERT with a few typical rows to --schema.")
+            remedy = "Add an INSERT with a few typical rows to --schema."
+            return Cause("no-rows", why, remedy, statement=statement.number)
     final = clean.tables.definitions
     if not options.migration and all(final.get(name) == each for name, each in clean.history.initial.items()):
         why = "The program only created tables or views, and all tables are empty."
@@ -168,7 +175,7 @@ def _unsupported_statement(clean: Observation) -> Cause | None:
     for statement in clean.history.statements:
         if statement.refusal and statement.error in _NOT_MODELED and not statement.is_read:
             why = f"The model refused {statement.label} with {statement.error}, so its effect was not tested."
-            return Cause("unsupported-statement", why, "Verify the program on a real server, with --against.")
+            return Cause("unsupported-statement", why, "Verify it on a real server, with --against.")
     return None
 
 

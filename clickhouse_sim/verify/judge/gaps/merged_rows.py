@@ -7,7 +7,7 @@ that lacks a column (ClickHouse: ReplacingSortedAlgorithm.cpp).
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from dataclasses import replace
 
 import pyarrow as pa
@@ -28,8 +28,7 @@ from replica.schema import TableSchema
 from replica.schema.conform import conform
 
 _GAP = "merged-rows"
-_REMEDY = "Let its ORDER BY identify each row. If they are meant to merge, state the rest with --expect."
-_REMEDY_OF_INSERT = (
+_REMEDY = (
     "Let its ORDER BY identify each row, or give each update a higher version. If they are meant to merge, state the "
     "rest with --expect."
 )
@@ -39,31 +38,9 @@ class _Unseen(Exception):
     """A proxy has not decoded the rows, as those of an INSERT SELECT."""
 
 
-def merged_rows(clean: Observation) -> list[Cause]:
-    """Return at most one gap for each table. The user has vouched for one that `--expect` or `--assert` describes."""
-    gaps = dict(_merged_by_migration(clean))
-    for table, gap in _merged_in_inserts(clean):
-        gaps.setdefault(table, gap)
-    return list(gaps.values())
-
-
-def _merged_by_migration(clean: Observation) -> Iterator[tuple[str, Cause]]:
-    """Yield a gap for each table that becomes a ReplacingMergeTree, and thereby loses rows in every run."""
-    for table, old in clean.history.initial.items():
-        was_replacing, is_replacing = (
-            any("Replacing" in definition.engine for definition in each)
-            for each in (old, clean.tables.definitions.get(table, ()))
-        )
-        if was_replacing or not is_replacing or table in clean.stated.tables or table not in clean.tables.contents:
-            continue
-        kept = clean.tables.contents[table].rows.total()
-        for copy in clean.history.statements:
-            rows = {row for attempt in copy.attempts for row in attempt.rows} if copy.is_copy else set()
-            origins = clean.history.origins(copy.number - 1) if rows else {}
-            if len(rows) > kept and table in map(origins.get, copy.reads):
-                why = f"{table} keeps {kept:,} of the {len(rows):,} different rows that {copy.label} copied."
-                yield table, Cause(_GAP, why, _REMEDY)
-                break
+def merged_rows(clean: Observation, judged: Set[str]) -> list[Cause]:
+    """Return at most one gap for each table that is not yet `judged`, nor described by `--expect` or `--assert`."""
+    return [gap for table, gap in _merged_in_inserts(clean) if table not in judged]
 
 
 def _merged_in_inserts(clean: Observation) -> Iterator[tuple[str, Cause]]:
@@ -86,7 +63,7 @@ def _merged_in_inserts(clean: Observation) -> Iterator[tuple[str, Cause]]:
                     f"Insert {attempt.number} gives {table} {tied:,} different rows with the same key, and no "
                     "version tells them apart. It keeps only one of them, even without a fault."
                 )
-                yield table, Cause(_GAP, why, _REMEDY_OF_INSERT)
+                yield table, Cause(_GAP, why, _REMEDY)
                 break
         else:
             if unseen:

@@ -83,7 +83,7 @@ def untested_lag(seen: Observation, replicated: Set[str], options: Options) -> C
         read = replicated if _counts_rows(statement) else replicated & set(map(seen.tables.shown, statement.reads))
         if read and statement.sender is not Sender.WRITER:
             why = (
-                f"The program reads the replicated table {min(read)}, and with one server no read can be stale. "
+                f"The replicated table {min(read)} is read, and with one server no read can be stale. "
                 "A replica that lags was not tested."
             )
             remedy = (

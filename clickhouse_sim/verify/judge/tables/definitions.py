@@ -49,8 +49,8 @@ def wrong_definition(seen: Observation, clean: Observation) -> Cause | None:
                 continue
             why = f"{name} does not exist, although it does after the run without faults."
         elif strays := [each for each in found if each not in expected or (new and found.keys().isdisjoint(new))]:
-            state = "its definition from before the program" if strays[0] in initial else "another definition"
-            why = f"{name} has {state}: {_contrast(strays[0], wanted)}."
+            state = "its old definition" if strays[0] in initial else "another definition"
+            why = f"{name} has {state}: {contrast(strays[0], wanted)}."
         else:
             continue
         remedy = "Repeat each statement until it succeeds, and make it safe to repeat."
@@ -69,7 +69,7 @@ def missing_table(seen: Observation, clean: Observation) -> Cause | None:
         if seen.tables.definitions.get(name, _NONE).total() < min(initial.total(), expected.total()):
             return Cause(
                 MISSING_TABLE,
-                f"{name} no longer exists, and starting the program again does not bring it back.",
+                f"{name} no longer exists, and another attempt does not bring it back.",
                 "Replace it in one step, with EXCHANGE TABLES. Begin with CREATE OR REPLACE TABLE for the new table, "
                 "and drop the old one only after the exchange.",
             )
@@ -86,7 +86,7 @@ def _is_emptied_staging_table(name: str, clean: Observation) -> bool:
     return contents is not None and not contents.rows and name in clean.staging_tables()
 
 
-def _contrast(found: Definition, wanted: Definition) -> str:
+def contrast(found: Definition, wanted: Definition) -> str:
     """Quote both statements from their first different word to their last."""
     ours, theirs = found.sql.split(), wanted.sql.split()
     for end in (0, -1):

@@ -15,7 +15,7 @@ from clickhouse_sim.verify.judge.retries import was_stored_by_retry
 from clickhouse_sim.verify.judge.tables.comparison import GeneratedId, Keys, differences, varying_columns
 from replica.api.commands import Mutate
 
-_DEFAULT_VALUE = re.compile(r"(?:1970-01-01)?[0 .:-]*|false|\\N|\[\]|\{\}")
+DEFAULT_VALUE = re.compile(r"(?:1970-01-01)?[0 .:-]*|false|\\N|\[\]|\{\}")
 
 
 def automatic_keys(given: Keys, first: Tables, second: Tables) -> tuple[Keys, list[str]]:
@@ -73,7 +73,7 @@ def _obstacle(one: Contents, other: Contents, key: tuple[str, ...]) -> str:
     for each in (one.projected(key), other.projected(key)):
         # A lost update leaves an older version, so versions must differ too. Totals already account for theirs.
         rows = (each.unmerged if each.unmerged and not each.roles.sums else each).rows
-        if rows.total() > len(rows) or all(_DEFAULT_VALUE.fullmatch(value) for row in rows for value in row):
+        if rows.total() > len(rows) or all(DEFAULT_VALUE.fullmatch(value) for row in rows for value in row):
             return "the other columns do not identify its rows"
     return ""
 

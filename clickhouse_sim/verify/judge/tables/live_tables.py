@@ -30,7 +30,7 @@ def live_tables(options: Options, clean: Observation) -> dict[str, Path | None]:
     initial = clean.history.initial
     if options.live is not None:
         if options.live and not initial:
-            raise BadOptions("--live names a table that exists before the program: create it with --schema")
+            raise BadOptions("--live names a table that exists before the first statement: create it with --schema")
         return {resolved_name("--live", given, initial): path for given, path in options.live.items()}
     disturbed = {*_replaced_after_copy(clean, is_migration=bool(options.migration)), *_with_changed_views(clean)}
     entrances = {entrance for table in disturbed & initial.keys() for entrance in _entrances(table, clean)}
@@ -93,7 +93,7 @@ def _with_changed_views(clean: Observation) -> set[str]:
     for statement in clean.history.statements:  # RENAME disconnects the views of a table, and EXCHANGE does not
         renamed = {old for old, _, is_exchange in statement.renames() if not is_exchange}
         changed.update(view.source for view in before.values() if view.source in renamed)
-    return changed | (new - (_loaded(clean) - _copied(clean)))
+    return changed | (new - (loaded_tables(clean) - copied_tables(clean)))
 
 
 def _replaced_after_copy(clean: Observation, *, is_migration: bool) -> Iterator[str]:
@@ -101,8 +101,8 @@ def _replaced_after_copy(clean: Observation, *, is_migration: bool) -> Iterator[
 
     A loader that sends its own rows through a staging table is taken to be the only writer.
     """
-    initial, copied = clean.history.initial, _copied(clean)
-    staged = set() if is_migration else _loaded(clean) & clean.staging_tables()
+    initial, copied = clean.history.initial, copied_tables(clean)
+    staged = set() if is_migration else loaded_tables(clean) & clean.staging_tables()
     filled = {attempt.table for attempt in clean.attempts}
     swapped = {name for sent in clean.history.statements for old, new, _ in sent.renames() for name in (old, new)}
     recreated, emptied = set[str](), set[str]()
@@ -123,12 +123,12 @@ def _replaced_after_copy(clean: Observation, *, is_migration: bool) -> Iterator[
             yield table
 
 
-def _loaded(clean: Observation) -> set[str]:
+def loaded_tables(clean: Observation) -> set[str]:
     """Return the tables to which the program sends rows of its own."""
     return clean.tables_written(each for each in clean.attempts if each.options.row_source is RowSource.DATA)
 
 
-def _copied(clean: Observation) -> set[str]:
+def copied_tables(clean: Observation) -> set[str]:
     """Return the tables of the schema that a write reads, by the names that they had at first."""
     copied: set[str] = set()
     for copy in (statement for statement in clean.history.statements if statement.is_copy):

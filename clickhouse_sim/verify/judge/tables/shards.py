@@ -12,7 +12,7 @@ from clickhouse_sim.verify.report import Cause, Difference
 from replica.api.commands import RenameTable
 
 STABLE_KEY = (
-    "Shard by columns that the program sends and keeps on retries, such as cityHash64(id). For a Replacing or "
+    "Shard by columns that the client sends and keeps on retries, such as cityHash64(id). For a Replacing or "
     "Collapsing table, use only columns of its ORDER BY."
 )
 

@@ -201,7 +201,7 @@ def test_a_live_row_is_new_in_a_replacing_target_too(migrate):
 def test_a_new_replacing_table_must_keep_the_different_rows(migrate):
     schema = EVENTS + "INSERT INTO events VALUES (1, '2024-05-05', 7);"
     result = migrate("--live none --faults lag", f"CREATE TABLE {NEW} {COPY} {EXCHANGE}", schema)
-    assert finding(result) == ("inconclusive", "merged-rows")
+    assert finding(result) == ("lost", "merged-rows")
 
 
 @pytest.mark.parametrize(("function", "expected"), [("sum", ("inconclusive", "merged-rows")), ("max", PASSED)])

@@ -32,6 +32,7 @@ from replica.definition.expression.key import Key
 from replica.definition.metadata.table_structure import TableStructure
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.rows import INLINE_INPUT, inline_rows
+from replica.protocol.quoting import backquote
 from replica.replication.state.replicated import TableState
 from replica.schema import TableSchema, conform
 from replica.schema.virtual_columns import PART, with_part
@@ -159,10 +160,26 @@ class _Survey:
 def read_definitions(cluster: ThrowawayCluster, first: str = "") -> Iterator[str]:
     """Yield the CREATE statements of all tables, views and functions, beginning on the replica `first`."""
     for replica in sorted(cluster.replicas.running, key=lambda name: name != first):
-        servers = cluster.servers(replica)
-        with servers.connect(servers.local()) as server:
-            for table, column in (("tables", "create_table_query"), ("user_defined_functions", "create_query")):
-                yield from server.scan(Scan("system", table, [column]))[column].to_pylist()
+        yield from _system_values(cluster, replica, "tables", "create_table_query")
+        yield from _system_values(cluster, replica, "user_defined_functions", "create_query")
+
+
+def definitions_by_server(cluster: ThrowawayCluster) -> dict[str, list[str]]:
+    """As `read_definitions`, with a statement for each database."""
+    return {
+        replica: [
+            *_system_values(cluster, replica, "tables", "create_table_query"),
+            *_system_values(cluster, replica, "user_defined_functions", "create_query"),
+            *(f"CREATE DATABASE {backquote(name)}" for name in _system_values(cluster, replica, "databases", "name")),
+        ]
+        for replica in cluster.urls
+    }
+
+
+def _system_values(cluster: ThrowawayCluster, replica: str, table: str, column: str) -> list[str]:
+    servers = cluster.servers(replica)
+    with servers.connect(servers.local()) as server:
+        return list(server.scan(Scan("system", table, [column]))[column].to_pylist())
 
 
 def _deferred(cluster: ThrowawayCluster) -> dict[TableName, tuple[str, ...]]:
