@@ -280,15 +280,23 @@ class ThrowawayCluster:
         self.call(self.replicas.drain(), timeout)
 
     def reset(
-        self, make_server: ServerFactory = Server, *, schema: str | None = None, refreshes: bool = True
+        self,
+        make_server: ServerFactory = Server,
+        *,
+        schema: str | None = None,
+        refreshes: bool = True,
+        copies_rows: bool = False,
     ) -> None:
         """Discard all tables, znodes and faults, start all replicas, and apply the schema. The ports stay the same.
 
         `schema` is SQL text to apply in place of the cluster's own files. Pass `refreshes=False` if the servers never
-        refresh a view, so that such definitions need not be executed again each time.
+        refresh a view, so that such definitions need not be executed again each time. With `copies_rows`, the
+        schema's inserts may be executed only once too, so that a value such as now() is that of an earlier start.
         """
         schema = self._schema if schema is None else schema
         stored = StoredSchema(is_whole=True) if schema is None else self._stored(schema, refreshes)
+        if schema is not None and copies_rows and not stored.is_whole:
+            stored = self._stored(schema, refreshes, make_server, stored)
         self._restart(make_server, stored.state)
         if schema is not None and not stored.is_whole:
             run_script(schema, self.servers, omitted=stored.positions, profile=schema_profile(self._profile))
@@ -309,25 +317,32 @@ class ThrowawayCluster:
         self.replicas = self._new_replicas(make_server, stored)
         self.call(self.replicas.heal())
 
-    def _stored(self, schema: str, refreshes: bool) -> StoredSchema:
-        key = (schema, repr((self._settings, self._names, self.topology, refreshes)))
+    def _stored(
+        self, schema: str, refreshes: bool, make_server: ServerFactory = Server, empty: StoredSchema | None = None
+    ) -> StoredSchema:
+        """Return the stored definitions or, given those as `empty`, the state after the inserts too."""
+        key = (schema, repr((self._settings, self._names, self.topology, refreshes, empty is None)))
         with _STORING:
-            stored = _STORED.pop(key, None) or self._store(schema, refreshes)
+            stored = _STORED.pop(key, None) or self._store(schema, refreshes, make_server, empty)
             _STORED[key] = stored
             if len(_STORED) > _MOST_STORED:
                 del _STORED[next(iter(_STORED))]
         return stored
 
-    def _store(self, schema: str, refreshes: bool) -> StoredSchema:
-        self._restart(Server, None)
+    def _store(
+        self, schema: str, refreshes: bool, make_server: ServerFactory, empty: StoredSchema | None
+    ) -> StoredSchema:
+        earlier = empty or StoredSchema()
+        self._restart(make_server, earlier.state)
         for host in self.replicas.running.values():
             host.server.views.refreshes = refreshes
         profile = schema_profile(self._profile)
         script = parsed_script(schema, Session(profile), self.servers)
-        leading = storable(script, refreshes=refreshes)
-        run_parsed(leading, Session(profile), self.servers)
+        leading = storable(script, refreshes=refreshes, inserts=empty is not None)
+        remaining = [each for position, each in enumerate(leading) if position not in earlier.positions]
+        run_parsed(remaining, Session(profile), self.servers)
         if (state := self.call(self.replicas.store())) is None:
-            return StoredSchema()
+            return earlier
         positions = {position for position, each in enumerate(leading) if not changes_context(each)}
         return StoredSchema(state, positions, len(leading) == len(script))
 

@@ -185,15 +185,15 @@ class ReplicaSet:
                 await host.call(host.server.wait_for_stored_tables())
 
     async def store(self) -> StoredState | None:
-        """Stop all replicas and return their state, or None if a dictionary has loaded rows, which it would lose."""
+        """Stop all replicas and return their state, or None if it would lack rows that are in memory."""
+        await self._shared.startup.need(None)
+        await self.flush()
         await self.drain()
         hosts = list(self.running.values())
         tables = {each.state.znodes.table.root for host in hosts for each in host.server.started_replicas()}
-        dictionaries = [
-            await host.call(host.server.scan(Scan("system", "dictionaries", ["status"]))) for host in hosts
-        ]
+        in_memory = [await _has_rows_in_memory(host) for host in hosts]
         await self.close()
-        if any(status != "NOT_LOADED" for each in dictionaries for status in each["status"].to_pylist()):
+        if any(in_memory):
             return None
         processor = self._shared.service.processor
         return StoredState(self._images, processor.tree, processor.zxid, tables)
@@ -318,6 +318,14 @@ class HostServers:
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         host = self.host if member.name == self.host.name else self.replicas.host(member.name)
         return nullcontext(LocalReplica(host.server, host.on_loop))
+
+
+async def _has_rows_in_memory(host: ReplicaHost) -> bool:
+    dictionaries = await host.call(host.server.scan(Scan("system", "dictionaries", ["status"])))
+    if any(status != "NOT_LOADED" for status in dictionaries["status"].to_pylist()):
+        return True
+    tables = await host.call(host.server.scan(Scan("system", "tables", ["engine", "total_rows"])))
+    return any(each["total_rows"] for each in tables.to_pylist() if each["engine"] in ("Memory", "Join", "Set"))
 
 
 async def _finish_mutations(host: ReplicaHost) -> None:

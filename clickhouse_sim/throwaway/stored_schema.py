@@ -1,7 +1,7 @@
 """Execute a schema's definitions once per process, and start later clusters from a copy of what they stored.
 
-Only the statements before the first one with another effect, such as INSERT or SYSTEM STOP MERGES, are stored. All
-stored tables are therefore empty, and a restart loses nothing of them.
+Only the statements before the first one with another effect, such as INSERT or SYSTEM STOP MERGES, are stored, so a
+restart loses nothing. On request, a second state also has the inserts, unless they have left rows in memory.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from clickhouse_sim.sql.session.session import ContextChange
 from clickhouse_sim.sql.session.temporary.names import TEMPORARY_DATABASE
 from clickhouse_sim.sql.statements.create.create import DerivedCreate
 from clickhouse_sim.sql.statements.drop import SYNCHRONOUS_DROP
+from clickhouse_sim.sql.statements.insert.insert import InsertStatement
 from clickhouse_sim.sql.statements.parse import Parsed, Statement
 from clickhouse_sim.sql.text.references import table_references
 from coordinator.core.tree import Tree
@@ -77,14 +78,15 @@ def schema_profile(profile: Profile) -> Profile:
     return replace(profile, settings={**profile.settings, **permissions}, is_stored=True)
 
 
-def storable(script: Sequence[Parsed], *, refreshes: bool = True) -> Sequence[Parsed]:
+def storable(script: Sequence[Parsed], *, refreshes: bool = True, inserts: bool = False) -> Sequence[Parsed]:
     """Return the leading statements that only change the catalog, or the session as SET and USE do.
 
-    A refreshable view is such a statement only without `refreshes`.
+    A refreshable view is such a statement only without `refreshes`. With `inserts`, those are included.
     """
     sources: set[tuple[str, str]] = set()
     for position, statement in enumerate(script):
-        if not all(_is_storable(step, refreshes) and not _unlinks_view(step, sources) for step in statement.steps):
+        others = (step for step in statement.steps if not (inserts and isinstance(step, InsertStatement)))
+        if not all(_is_storable(step, refreshes) and not _unlinks_view(step, sources) for step in others):
             return script[:position]
         sources.update(*map(_view_sources, statement.steps))
     return script

@@ -6,17 +6,19 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import lru_cache
+from functools import partial
 from typing import TypeVar, cast
 
 from replica.api.commands import CreateMemoryTable, CreateSpecialTable, CreateTable, Engine, TableDefinition
 from replica.api.errors import NotImplementedInModel
+from replica.definition.expression.engine_evaluator import non_deterministic_functions
 from replica.definition.metadata.clauses import comment_clause, elements_text, engine_full
 from replica.definition.metadata.settings import SETTINGS, MergeTreeSettings
 from replica.definition.metadata.stored_settings import UNCHECKED
 from replica.definition.metadata.table_syntax import table_definition
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.guard import check_access, is_lookup
+from replica.definition.sql_engine.memo import Memo
 from replica.definition.sql_engine.port import Connection
 from replica.definition.sql_engine.syntax import (
     Node,
@@ -47,6 +49,7 @@ _SAMPLE_CHECK = "check_sample_column_is_correct"
 KEY_SETTINGS = ("allow_nullable_key", "allow_floating_point_partition_key")
 
 _MARK = "masked lookup "
+_RESULTS = Memo[tuple[TableDefinition, tuple[str, ...]]](2**20)  # characters of CREATE statements
 
 
 def normalised(definition: _T, statement: str = "", settings: Mapping[str, str] | None = None) -> _T:
@@ -72,12 +75,20 @@ def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -
         statements.insert(0, f"ALTER TABLE {SHADOW} RESET SETTING {_SAMPLE_CHECK}")
     create = f"CREATE TEMPORARY TABLE {SHADOW} {elements_text(local)} ENGINE = {engine_full(local)} "
     # An inferred type or the command of a mutation may depend on the time, so those are not cached.
-    run = _executed if statement or not all(each.type for each in local.columns) else _cached
-    result, commands = run((create + comment_clause(local.comment), *statements), tuple(settings.items()))
+    arguments = ((create + comment_clause(local.comment), *statements), tuple(settings.items()))
+    if all(each.type for each in local.columns) and not (statement and _may_vary(statement)):
+        result, commands = _RESULTS.get(arguments, partial(_executed, *arguments), lambda _: len(create))
+    else:
+        result, commands = _executed(*arguments)
     kept = ["database", "table", "uuid", "if_not_exists", "or_replace", "must_exist"]
     if isinstance(definition, CreateTable):
         kept += ["engine", "zookeeper_path", "replica_name", "settings", "log_engine"]
     return cast("_T", replace(result, **{name: getattr(definition, name) for name in kept})), commands
+
+
+def _may_vary(statement: str) -> bool:
+    calls = {node["name"].lower() for node in walk(parse(statement)) if node["type"] == "Function"}
+    return bool(calls) and not calls.isdisjoint(non_deterministic_functions())
 
 
 def _executed(
@@ -89,23 +100,20 @@ def _executed(
     masked = _MaskedLookups(trees[0], trees[1:])
     _refuse_lookups([node for tree in trees for node in walk(tree)])
     with connect() as connection:
-        for tree in trees:
+        for text, tree in zip(statements, trees, strict=True):
             is_existing = tree is not trees[-1]
             waived = {name: "1" if is_existing else settings.get(name, "0") for name in _WAIVERS}
             if is_existing:
                 waived |= _AS_STORED
             connection.set({**_AS_STORED, **settings, **waived, "alter_sync": "0"})
             check_access(tree)
-            _mark_moves(tree)
-            connection.query(to_sql(tree))
+            is_changed = _mark_moves(tree) or masked.has_defaults
+            connection.query(to_sql(tree) if is_changed else text)  # to format a wide table takes long
         shown = parse(connection.query(f"SHOW CREATE TEMPORARY TABLE {SHADOW}", "RawBLOB").text)
         commands = _mutation_commands(connection) if trees[1:] else []
     _unmark_moves(shown)
     masked.restore(shown, is_altered=bool(trees[1:]))
     return table_definition(shown, "", SHADOW), tuple(commands)
-
-
-_cached = lru_cache(maxsize=1024)(_executed)
 
 
 def _mutation_commands(connection: Connection) -> list[str]:
@@ -142,11 +150,15 @@ def _refuse_lookups(nodes: list[Node]) -> None:
             )
 
 
-def _mark_moves(tree: Node) -> None:
-    """Add IF EXISTS to TTL moves, as the engine lacks the volumes. A prefix of the name records the original."""
-    for node in walk(tree):
-        if node["type"] == "TTLElement" and node["mode"] == "MOVE":
-            node.update(if_exists=True, destination_name=f"{node.get('if_exists', 0):d}{node['destination_name']}")
+def _mark_moves(tree: Node) -> bool:
+    """Add IF EXISTS to TTL moves, as the engine lacks the volumes, and return whether there are any.
+
+    A prefix of the name records the original.
+    """
+    moves = [node for node in walk(tree) if node["type"] == "TTLElement" and node["mode"] == "MOVE"]
+    for node in moves:
+        node.update(if_exists=True, destination_name=f"{node.get('if_exists', 0):d}{node['destination_name']}")
+    return bool(moves)
 
 
 def _unmark_moves(tree: Node) -> None:
@@ -181,6 +193,10 @@ class _MaskedLookups:
             elements = [f"defaultValueOfTypeName({string_literal(data_type)})", f"'{mark}'", *map(backquote, read)]
             (column["default_expression"],) = parse_expressions(f"tupleElement(tuple({', '.join(elements)}), 1)")
             self._defaults[mark] = (default, data_type, read)
+
+    @property
+    def has_defaults(self) -> bool:
+        return bool(self._defaults)
 
     def restore(self, create: Node, *, is_altered: bool) -> None:
         """Put the defaults back. Raises NotImplementedInModel if stored rows could now need one computed."""

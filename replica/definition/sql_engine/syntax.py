@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from functools import lru_cache
+from functools import partial
 from typing import Any
 
 from replica.api.errors import BadArguments, ClickHouseError, SqlSyntaxError, TooDeepAst
 from replica.definition.sql_engine.engine import connect
 from replica.definition.sql_engine.json_arguments import hide_json_arguments, restore_json_arguments
+from replica.definition.sql_engine.memo import Memo
 from replica.protocol.quoting import abbreviated, escape
 
 Node = dict[str, Any]
 
-_CACHED_CHARACTERS = 20_000
+_ANSWERS = Memo[str | BadArguments](2**24)  # characters; the tree of a wide table has some 100,000
+_ENTRY_SIZE = 300
 MAX_LEVELS = 300
 """Nested calls or chained operators. Each takes three levels of JSON, of the 1,000 that Python 3.11 can parse."""
 
@@ -147,9 +149,10 @@ def _setting_text(field: Node) -> str:
 
 
 def _call(function: str, text: str) -> str:
-    if len(text) > _CACHED_CHARACTERS:
-        return _evaluate(function, text)
-    if isinstance(outcome := _cached(function, text), BadArguments):
+    outcome = _ANSWERS.get(
+        (function, text), partial(_outcome, function, text), lambda found: _ENTRY_SIZE + len(text) + len(str(found))
+    )
+    if isinstance(outcome, BadArguments):
         raise BadArguments(outcome.message)
     return outcome
 
@@ -165,8 +168,7 @@ def _evaluate(function: str, text: str) -> str:
         raise type(error)(error.message.partition(f": In scope SELECT {function}(")[0]) from None
 
 
-@lru_cache(maxsize=1024)
-def _cached(function: str, text: str) -> str | BadArguments:
+def _outcome(function: str, text: str) -> str | BadArguments:
     """Also keep the fact that a statement, such as DESCRIBE or EXISTS, has no JSON form."""
     try:
         return _evaluate(function, text)

@@ -31,6 +31,7 @@ from replica.definition.expression.defaults import with_columns
 from replica.definition.expression.engine_evaluator import looked_up, looked_up_by
 from replica.definition.metadata.clauses import engine_name
 from replica.definition.metadata.table_structure import compile_schema
+from replica.definition.sql_engine.syntax import parse, walk
 from replica.protocol.quoting import did_you_mean
 from replica.replication.insert.dependents import lookups_in
 from replica.replication.state.view_links import source_of
@@ -96,6 +97,8 @@ async def check_unused_by_views(source: Name, dropped: set[str], views: Views, w
 
     for view in views:
         if isinstance(view, CreateView) and source_of(view) == source and source in views.links.of(view):
+            if not await workers.run("check view", partial(_may_read, view, dropped)):
+                continue
             others = {name: views.empty_snapshot(name) for name in view.joined if views.find(name)}
             before = await workers.run("check view", partial(selected, view, others, ()))
             if before != await workers.run("check view", partial(selected, view, others, dropped)):
@@ -103,6 +106,17 @@ async def check_unused_by_views(source: Name, dropped: set[str], views: Views, w
                     f"Trying to ALTER DROP column {', '.join(sorted(dropped))} which is referenced by materialized "
                     f"view {view.database}.{view.table}: drop the view or change it with MODIFY QUERY first"
                 )
+
+
+def _may_read(view: CreateView, columns: Collection[str]) -> bool:
+    """Return False if the text of a view shows that it needs none of these columns, which saves two analyses."""
+    nodes = list(walk(parse(view.select)))
+    if view.joined or any("Asterisk" in node["type"] or "Matcher" in node["type"] for node in nodes):
+        return True
+    names = [node["name"].split(".") for node in nodes if node["type"] == "Identifier"]
+    # `a.b` may be read with its table or an alias in front, with a subcolumn behind it, or as all of `a`.
+    pieces, ends = {piece for name in names for piece in name}, {name[-1] for name in names}
+    return any(column.rpartition(".")[2] in pieces or not ends.isdisjoint(column.split(".")) for column in columns)
 
 
 def _all_read(names: tuple[Name, ...], views: Views) -> list[Name]:

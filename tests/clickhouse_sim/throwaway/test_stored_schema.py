@@ -189,3 +189,22 @@ def test_a_schema_loads_as_stored_tables_do_and_a_test_gets_clickhouse_refusals(
         for statement in (create.replace("TABLE m", "TABLE n"), alter.replace("wide", "wider")):
             with pytest.raises(ClickHouseError, match="allow_suspicious_"):
                 cluster.sql(statement)
+
+
+@pytest.mark.parametrize(
+    ("engine", "is_copied"),
+    [("ReplicatedMergeTree ORDER BY id", True), ("MergeTree ORDER BY id", True), ("Memory", False)],
+)
+def test_rows_are_copied_on_request_unless_a_restart_would_lose_them(engine, is_copied):
+    text = f"""
+        CREATE TABLE a (id UUID) ENGINE = {engine}; {TABLE.format("idle")}
+        INSERT INTO a SELECT generateUUIDv4(); ALTER TABLE a ADD COLUMN n UInt8 DEFAULT 7
+    """
+    seen = []
+    with CliCluster(2) as cluster:
+        for copies_rows in (True, True, False):
+            cluster.reset(schema=text, copies_rows=copies_rows)
+            cluster.wait_until_synced()
+            seen += cluster.sql("INSERT INTO idle VALUES (1); SELECT a.id, n FROM a, idle")
+    assert [n for _, n in seen] == [7, 7, 7]
+    assert (seen[0] == seen[1], seen[1] == seen[2]) == (is_copied, False)

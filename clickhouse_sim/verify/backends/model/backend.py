@@ -63,6 +63,7 @@ class ModelBackend:
         self._authority = authority
         self._schema = schema if options.schema or options.script else None
         self._unused: Unused = {}
+        self._has_run = False
         self._uncollected_statements = 0
         self._cluster = ThrowawayCluster(
             options.replicas or DEFAULT_REPLICAS,
@@ -94,8 +95,11 @@ class ModelBackend:
     def reset(self, conditions: BackendConditions, places: Places | None, listener: Listener) -> History:
         self._trial = Trial(self._options, conditions, places, listener)
         self._cluster.use_release(conditions.servers.release or self._release)
+        # The first run inserts the schema's rows itself, so that the second shows which of their values vary.
+        copies_rows = bool(self._options.script) and (self._has_run or bool(conditions.schedule))
+        self._has_run, make_server = True, partial(RecordingServer, self._trial)
         try:
-            self._cluster.reset(partial(RecordingServer, self._trial), schema=self._schema, refreshes=False)
+            self._cluster.reset(make_server, schema=self._schema, refreshes=False, copies_rows=copies_rows)
         except errors.ClickHouseError as error:
             advice = f". {_USE_SERVER}" if error.name in _UNSUPPORTED else ""
             raise BadOptions(

@@ -159,3 +159,25 @@ async def test_a_coalescing_table_merges_aggregates_so_a_duplicate_shows_in_them
     assert await sql("SELECT * FROM t FINAL") == "1\t2\t6\n"
     assert column_roles("Coalescing", (), "k", types).counters == ("n",)
     assert not column_roles("Coalescing", (), "k", {"k": "UInt8", "last": "UInt8"}).sums
+
+
+@pytest.mark.parametrize(
+    ("select", "column"),
+    [
+        ("s.a FROM source AS s", "a"),
+        ("* FROM source", "a"),
+        ("COLUMNS('^a') FROM source", "a"),
+        ("list.size0 AS size FROM source", "list"),
+        ("each.x AS x FROM source ARRAY JOIN n AS each", "n.x"),
+    ],
+)
+async def test_a_column_that_a_view_reads_in_any_way_cannot_be_dropped(
+    cluster: Cluster, select: str, column: str
+) -> None:
+    sql = await session(
+        cluster,
+        "CREATE TABLE source (k UInt8, a UInt8, list Array(UInt8), n Nested(x UInt8, y UInt8)) ORDER BY k",
+        f"CREATE MATERIALIZED VIEW v ENGINE = Null AS SELECT k, {select}".replace("k, *", "*"),
+    )
+    with pytest.raises(ClickHouseError, match="referenced by materialized view"):
+        await sql(f"ALTER TABLE source DROP COLUMN `{column}`")
