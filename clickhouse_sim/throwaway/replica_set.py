@@ -190,7 +190,9 @@ class ReplicaSet:
         await self.flush()
         await self.drain()
         hosts = list(self.running.values())
-        tables = {each.state.znodes.table.root for host in hosts for each in host.server.started_replicas()}
+        states = [each.state for host in hosts for each in host.server.started_replicas()]
+        tables = {each.znodes.table.root for each in states}
+        tables -= {each.znodes.table.root for each in states if each.store.parts()}  # they load these at their start
         in_memory = [await _has_rows_in_memory(host) for host in hosts]
         await self.close()
         if any(in_memory):

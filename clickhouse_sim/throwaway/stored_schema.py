@@ -52,7 +52,7 @@ _Durable = (
 
 @dataclass(frozen=True, slots=True)
 class StoredState:
-    """The disks and znodes of a stopped cluster. `tables` are the ZooKeeper paths of its replicated tables."""
+    """The disks and znodes of a stopped cluster. `tables` are the ZooKeeper paths of its empty replicated tables."""
 
     disks: Mapping[str, DiskImage]
     znodes: Tree

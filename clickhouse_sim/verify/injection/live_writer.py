@@ -7,18 +7,19 @@ import re
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from pathlib import Path
 
 from clickhouse_sim.client.http import HttpClient, split_url
 from clickhouse_sim.sql.query.sources.sources import GivenSource
 from clickhouse_sim.sql.text.references import TableName
 from clickhouse_sim.verify.history.live_rows import LiveRows, quoted_name
-from clickhouse_sim.verify.history.tables import Roles
+from clickhouse_sim.verify.history.tables import Definitions, Roles
 from clickhouse_sim.verify.reading.connection import QUERY_SECONDS, error_in, literals
 from clickhouse_sim.verify.reading.expected_file import read_expected
 from clickhouse_sim.verify.reading.inputs import as_usage_error
 from clickhouse_sim.verify.reading.rows import read_rows, types_of
+from clickhouse_sim.verify.statements.typical_rows import typical_rows
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import BadArguments, ClickHouseError, NetworkError
 from replica.protocol.quoting import unescape
@@ -35,6 +36,7 @@ _SETTINGS = {
 _OPEN_SECONDS = 3600.0  # the insert can stay open for the whole program
 _READ_ROWS = 1000
 _SAMPLE_ROWS = 6  # each may need runs of its own
+_FIRST_MADE_UP = 50  # after the numbers of the rows that verify has put into the table itself
 _MOST_GIVEN_ROWS = 20
 _BASE_TYPE = re.compile(r"(?:LowCardinality\(|Nullable\(|SimpleAggregateFunction\(\w+, *)*([A-Za-z]+)")
 # The types of a column that can get a new value. A filter is less likely to depend on the first ones.
@@ -92,15 +94,26 @@ def rows_of_file(sample: LiveRows, path: Path) -> LiveRows:
     return replace(sample, types=types_of(schema), rows=tuple(rows))
 
 
+def made_up_rows(sample: LiveRows, definitions: Definitions) -> LiveRows:
+    """Return a plain row for a table that has none to sample, and one for the filter of each view."""
+    rows = [first for first, *_ in typical_rows(sample.table, definitions, _FIRST_MADE_UP)][:_MOST_GIVEN_ROWS]
+    types = {name: text for name, text in sample.types.items() if rows and all(name in row for row in rows)}
+    return replace(sample, types=types, rows=tuple(tuple(_field(row[name]) for name in types) for row in rows))
+
+
+def _field(literal: str) -> str:
+    """Convert from Values to TabSeparated, which has the same escapes and nested values."""
+    if literal == "NULL":
+        return _NULL
+    return literal[1:-1] if literal.startswith("'") else literal
+
+
 def rows_like(sample: LiveRows, keys: Iterable[Sequence[str]], further: Sequence[str] = ()) -> LiveRows:
-    """Return varied rows of the sample, or one row of plain values if the table is empty.
+    """Return varied rows of the sample, which must have some.
 
     Each gets a new value in one column of each of the sorting `keys`. The others stay, because filters and
     joins may depend on them. With `further` columns, each row comes a second time, with new values in those too.
     """
-    if not sample.rows:
-        values = {name: value for name, text in sample.types.items() if (value := _plain_value(text))}
-        return replace(sample, types={name: sample.types[name] for name in values}, rows=(tuple(values.values()),))
     changeable, changed = changeable_columns(sample), set[str]()
     for key in keys:
         if changed.isdisjoint(key):
@@ -157,12 +170,3 @@ def _unused_value(base_type: str, value: str, taken: set[str]) -> str:
         else:
             value = str(max(int(number) for number in taken - {_NULL}) + 1)
     return value
-
-
-def _plain_value(type_text: str) -> str:
-    """Return an empty string if the column should get its default."""
-    base_type, now = _base_type(type_text), datetime.now(UTC)
-    if base_type in ("UInt", "Int", "Float", "Decimal", "Bool"):
-        return "1"
-    values = {"String": "live", "UUID": str(uuid.UUID(int=1)), "Date": f"{now:%F}", "DateTime": f"{now:%F %T}"}
-    return values.get(base_type, "")

@@ -15,7 +15,7 @@ from clickhouse_sim.verify.history.schedule import Injection
 from clickhouse_sim.verify.history.scope import VARYING_FUNCTION
 from clickhouse_sim.verify.history.statements import Sender
 from clickhouse_sim.verify.history.tables import Tables
-from clickhouse_sim.verify.injection.live_writer import changeable_columns, rows_like, rows_of_file
+from clickhouse_sim.verify.injection.live_writer import changeable_columns, made_up_rows, rows_like, rows_of_file
 from clickhouse_sim.verify.judge.judgement import Judgement, inconclusive, judge_stated
 from clickhouse_sim.verify.judge.serial import (
     LIVE_ROWS,
@@ -68,6 +68,8 @@ class SerialRuns:
         """Take its rows from the file, or else make them from the sample. Raises BadOptions."""
         if path:
             self.live[sample.table] = rows_of_file(sample, path)
+        elif not sample.rows:
+            self.live[sample.table] = made_up_rows(sample, self._clean.history.initial)
         else:
             self._samples[sample.table] = sample
             self._make_rows(sample.table, ())

@@ -11,8 +11,8 @@ from functools import lru_cache
 from clickhouse_sim.verify.history.live_rows import quoted_name
 from clickhouse_sim.verify.history.tables import Definition, Definitions
 from clickhouse_sim.verify.statements.description import destinations, engines_in
-from clickhouse_sim.verify.statements.typical_values import ANY, Place, Wanted, typical_literal, unwrapped
-from clickhouse_sim.verify.statements.wanted_values import Names, WantedValues
+from clickhouse_sim.verify.statements.typical_values import ANY, Moment, Place, Wanted, typical_literal, unwrapped
+from clickhouse_sim.verify.statements.wanted_values import Names, WantedValues, call
 from replica.definition.sql_engine.syntax import Node, children, name_parts, to_sql, walk
 from replica.protocol.quoting import backquote
 from replica.schema.types.grammar import TypeName, parse_type_name
@@ -70,7 +70,7 @@ def typical_rows(table: str, definitions: Definitions, first: int = 1) -> list[l
             wanted.satisfy(condition, names)
         if wanted.values not in (plain.values, *filtered):
             filtered.append(wanted.values)
-    layout = _Layout(types, stops)
+    layout = _Layout(types, stops, plain.values)
     groups = [[layout.row(first + at, plain.values) for at in range(_PLAIN_ROWS)]]
     groups += [[layout.row(number, values)] for number, values in enumerate(filtered, first + _PLAIN_ROWS)]
     return [rows for rows in groups if rows[0]]
@@ -79,7 +79,7 @@ def typical_rows(table: str, definitions: Definitions, first: int = 1) -> list[l
 class _Layout:
     """Decides in which columns the rows differ: in all but those that would spread them over partitions."""
 
-    def __init__(self, types: dict[str, TypeName], stops: list[_Stop]) -> None:
+    def __init__(self, types: dict[str, TypeName], stops: list[_Stop], wanted: dict[str, Wanted]) -> None:
         self._types = types
         self._slots = _slots(list(types))
         bases = {name: unwrapped(data_type).name for name, data_type in types.items()}
@@ -88,7 +88,8 @@ class _Layout:
         # Dates that no partition or TTL depends on are a day apart, so that a swap of two shows.
         self._days_ago = {name: at for at, name in enumerate(dates) if name not in timed}
         partitioning = {name for stop in stops for name in _columns_in(stop, "partition_by")}
-        self._fixed = {name for name in types if name in partitioning and bases[name] not in _TIMES} | set(dates)
+        times = {name for name in types if bases[name] in _TIMES or isinstance(wanted.get(name), Moment)}
+        self._fixed = (partitioning - times) | set(dates)  # the times of all rows are close together
         for stop in stops:
             key = [name for name in _columns_in(stop, "order_by") if name in types]
             if self._fixed.issuperset(key):
@@ -181,4 +182,4 @@ def _conditions_to_stay(tree: Node) -> Iterator[Node]:
         if engine["name"].endswith("CollapsingMergeTree"):
             yield from columns[:1]  # the sign is 1
         elif engine["name"].endswith("ReplacingMergeTree") and (is_deleted := columns[1:]):
-            yield {"type": "Function", "name": "not", "arguments": {"type": "ExpressionList", "children": is_deleted}}
+            yield call("not", *is_deleted)

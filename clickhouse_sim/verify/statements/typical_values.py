@@ -39,10 +39,18 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A value that is used as a time. A number counts `per_second` ticks since 1970."""
+    """A value that is used as a time. A number counts `per_second` ticks since 1970, and a string may be a UUID."""
 
     per_second: float = 1
     is_future: bool = False
+    is_uuid: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Length:
+    """An array or a string of this size."""
+
+    size: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +61,7 @@ class Between:
     high: float = math.inf
 
 
-Wanted = Moment | Between | TypeName | str | float | list["Wanted"] | dict[str, "Wanted"] | None
+Wanted = Moment | Length | Between | TypeName | str | float | list["Wanted"] | dict[str, "Wanted"] | None
 """A constant (None is NULL), or a kind of value. A type is what a string is converted to. A list has elements of
 an array, and a dict has entries of a Map or of JSON."""
 ANY = Between()
@@ -74,8 +82,11 @@ def typical_literal(data_type: TypeName, place: Place, wanted: Wanted = ANY) -> 
     if data_type.name in ("Array", "Map") and wanted == "":
         return "[]" if data_type.name == "Array" else "{}"
     match data_type.name:
-        case "Array":  # one element, so that the arrays of a Nested column have equal lengths
-            return _enclosed("[]", [typical_literal(inner[0], place, wanted[0] if type(wanted) is list else wanted)])
+        case "Array" if isinstance(wanted, Length):
+            return _enclosed("[]", [typical_literal(inner[0], place)] * wanted.size)
+        case "Array":  # by default one element, so that the arrays of a Nested column have equal lengths
+            items = wanted if isinstance(wanted, list) else [wanted]
+            return _enclosed("[]", [typical_literal(inner[0], place, each) for each in items])
         case "Nested":
             return _enclosed("[]", [typical_literal(replace(data_type, name="Tuple"), place)])
         case "Tuple":
@@ -136,7 +147,7 @@ def _text(data_type: TypeName, place: Place, wanted: Wanted) -> str | None:
     if name in ("String", "FixedString", "Dynamic"):
         text = _string(place, wanted)
         if name == "FixedString" and isinstance(size := arguments[0], Number):
-            return text if len(text.encode()) == size.value else f"{place.number:0{size.value}x}"[-size.value :]
+            return text if len(text.encode()) == size.value else _digits(place, size.value)
         return text
     seconds = _seconds(place, wanted)
     match name:
@@ -160,6 +171,10 @@ def _text(data_type: TypeName, place: Place, wanted: Wanted) -> str | None:
 def _string(place: Place, wanted: Wanted) -> str:
     if isinstance(wanted, dict | list):
         return json.dumps(_json(wanted, place))
+    if isinstance(wanted, Length):
+        return _digits(place, wanted.size)
+    if isinstance(wanted, Moment) and wanted.is_uuid:
+        wanted = TypeName("UUID")
     if isinstance(wanted, Moment):
         return f"{datetime.fromtimestamp(_seconds(place, wanted), UTC):%F %T}"
     if isinstance(wanted, TypeName) and (converted := typical_literal(wanted, place)):
@@ -169,12 +184,16 @@ def _string(place: Place, wanted: Wanted) -> str:
     return f"{place.name}-{place.row}"
 
 
+def _digits(place: Place, size: int) -> str:
+    return f"{place.number:0{size}x}"[-size:] if size else ""
+
+
 def _json(wanted: Wanted, place: Place) -> object:
     if isinstance(wanted, dict):
         return {key: _json(value, place) for key, value in wanted.items()}
     if isinstance(wanted, list):
         return [_json(each, place) for each in wanted]
-    return _string(place, wanted) if isinstance(wanted, Moment | Between | TypeName) else wanted
+    return _string(place, wanted) if isinstance(wanted, Moment | Length | Between | TypeName) else wanted
 
 
 def _seconds(place: Place, wanted: Wanted) -> int:

@@ -6,8 +6,9 @@ This is a guess, and the server has the last word: a row may still be refused, o
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import astuple, replace
 
-from clickhouse_sim.verify.statements.typical_values import ANY, Between, Moment, Wanted
+from clickhouse_sim.verify.statements.typical_values import ANY, Between, Length, Moment, Wanted
 from replica.definition.sql_engine.syntax import Node, children, name_parts, string_of, walk
 from replica.schema.types.grammar import TypeName
 
@@ -18,6 +19,7 @@ _TICKS = {"fromUnixTimestamp64Milli": 10**3, "fromUnixTimestamp64Micro": 10**6, 
 _READS_TIME = ("toDate", "toStartOf", "toYYYY", "toMonday", "fromUnixTimestamp", "FROM_UNIXTIME", "parseDateTime")
 _PARSES = ("toUUID", "toIPv4", "toIPv6", "toInt", "toUInt", "toFloat")
 _READS_JSON = ("JSONExtract", "JSONHas", "simpleJSON", "visitParam")
+_MOST_ELEMENTS = 10_000
 _MIRRORED = {"less": "greater", "lessOrEquals": "greaterOrEquals"}
 _MIRRORED |= {right: left for left, right in _MIRRORED.items()}
 
@@ -66,6 +68,12 @@ class WantedValues:
                 self._want(operand, "", names)
             case "notEmpty" | "isNotNull", [operand]:
                 self._want(operand, ANY, names)
+            case "isValidJSON", [operand]:
+                self._want(operand, {"key": ANY}, names)
+            case "arrayAll" | "arrayExists", [{"name": "lambda"} as function, array]:
+                parameters, body = children(function, "arguments")
+                element = call("arrayElement", array)
+                self.satisfy(body, [*((each["name"], element) for each in children(parameters, "arguments")), *names])
             case name, _ if name.startswith(_READS_JSON):
                 self._want(condition, ANY, names)
             case name, [left, right] if (constant := _constant(right, names)) is not None:
@@ -111,16 +119,20 @@ class WantedValues:
         match function, constants, wanted:
             case "arrayElement", [str(key)], _:
                 wanted = {key: wanted}
+            case "arrayElement", _, _:
+                wanted = [wanted]
             case "mapKeys", _, [str(key), *_]:
                 wanted = {key: ANY}
-            case "divide" | "intDiv", [int(divisor) | float(divisor)], Moment(per_second, is_future):
-                wanted = Moment(per_second * divisor, is_future)
-            case "multiply", [int(factor) | float(factor)], Moment(per_second, is_future) if factor:
-                wanted = Moment(per_second / factor, is_future)
-            case _, _, Moment(_, is_future) if function in _TICKS:
-                wanted = Moment(_TICKS[function], is_future)
-            case "length", _, int(length):
-                wanted = "1" * min(length, 1000)
+            case "divide" | "intDiv", [int(divisor) | float(divisor)], Moment() as moment:
+                wanted = replace(moment, per_second=moment.per_second * divisor)
+            case "multiply", [int(factor) | float(factor)], Moment() as moment if factor:
+                wanted = replace(moment, per_second=moment.per_second / factor)
+            case _, _, Moment() as moment if function in _TICKS:
+                wanted = replace(moment, per_second=_TICKS[function])
+            case _, _, Moment() as moment if function.startswith("toUUID"):
+                wanted = replace(moment, is_uuid=True)
+            case "length", _, int(length) if length <= _MOST_ELEMENTS:
+                wanted = Length(length)
             case "length", _, _:
                 wanted = ANY
             case "if" | "multiIf", _, _:
@@ -152,13 +164,17 @@ class WantedValues:
                     return
 
 
+def call(function: str, *arguments: Node) -> Node:
+    return {"type": "Function", "name": function, "arguments": {"type": "ExpressionList", "children": [*arguments]}}
+
+
 def _combined(earlier: Wanted, later: Wanted) -> Wanted:
     if isinstance(earlier, dict) and isinstance(later, dict):
         return earlier | {key: _combined(earlier.get(key, ANY), value) for key, value in later.items()}
     if isinstance(earlier, Between) and isinstance(later, Between):
         return Between(max(earlier.low, later.low), min(earlier.high, later.high))
     if isinstance(earlier, Moment) and isinstance(later, Moment):
-        return Moment(max(earlier.per_second, later.per_second), earlier.is_future or later.is_future)
+        return Moment(*map(max, astuple(earlier), astuple(later)))
     if isinstance(later, Between | TypeName) and (isinstance(earlier, Moment | dict) or later == ANY):
         return earlier
     return later

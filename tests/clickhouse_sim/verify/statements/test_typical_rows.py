@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from clickhouse_sim.throwaway.cluster import ThrowawayCluster
+from clickhouse_sim.verify.injection.live_writer import LiveWriter, made_up_rows
 from clickhouse_sim.verify.statements.definitions import definitions_in
 from clickhouse_sim.verify.statements.typical_rows import typical_inserts
 
@@ -66,6 +67,10 @@ def test_every_ordinary_type_gets_a_value_that_differs_from_its_neighbour(server
         "TTL toDateTime(intDiv(ms, 1000)) + INTERVAL 1 HOUR",
         "(ns Int64, at DateTime MATERIALIZED fromUnixTimestamp64Nano(ns)) ENGINE = MergeTree ORDER BY ns "
         "TTL at + INTERVAL 1 HOUR",
+        "(id FixedString(36), at DateTime MATERIALIZED UUIDv7ToDateTime(toUUID(id))) ENGINE = ReplacingMergeTree "
+        "PARTITION BY toDate(at) ORDER BY id TTL at + INTERVAL 1 HOUR",
+        "(v Array(Float32), code String, doc String, tags Array(String), CONSTRAINT c CHECK length(v) = 5 "
+        "AND length(code) = 4 AND isValidJSON(doc) AND arrayAll(t -> t IN ('a'), tags)) ORDER BY v",
         "(k UInt8, expires DateTime) ENGINE = MergeTree ORDER BY k TTL expires",
         "(raw String EPHEMERAL, k UUID MATERIALIZED toUUIDOrZero(raw)) ENGINE = ReplacingMergeTree ORDER BY k",
         "(k UInt32, s String, CONSTRAINT c CHECK s IN ('a', 'b') AND k > 999) ENGINE = ReplacingMergeTree ORDER BY k",
@@ -74,10 +79,11 @@ def test_every_ordinary_type_gets_a_value_that_differs_from_its_neighbour(server
 def test_rows_of_two_calls_survive_a_merge_in_one_partition(server: ThrowawayCluster, table: str) -> None:
     fill(server, f"CREATE TABLE t {table}", 1, 11)
     server.sql("OPTIMIZE TABLE t FINAL")
-    final = "" if "= MergeTree" in table else "FINAL"
+    final = "FINAL" if "ingMergeTree" in table else ""
     assert server.sql(f"SELECT count(), uniqExact(_partition_id) FROM t {final}") == [(6, 1)]
 
 
+@pytest.mark.slow
 def test_a_row_reaches_each_view_through_a_distributed_table_and_a_chain(server: ThrowawayCluster) -> None:
     filters = [
         "kind = 'buy' AND n BETWEEN 3 AND 4",
@@ -103,3 +109,16 @@ def test_a_row_reaches_each_view_through_a_distributed_table_and_a_chain(server:
     assert server.sql("SELECT DISTINCT view FROM reached ORDER BY view") == [
         (at,) for at in (*range(len(filters)), 100)
     ]
+
+
+def test_the_live_writer_makes_up_rows_for_a_table_that_keeps_none(server: ThrowawayCluster) -> None:
+    schema = """
+        CREATE TABLE t (kind String, at DateTime, note Nullable(String), tags Map(String, String)) ENGINE = Null;
+        CREATE MATERIALIZED VIEW v ORDER BY at AS SELECT * FROM t WHERE kind = 'it''s' AND note IS NULL
+    """
+    server.reset(schema=schema)
+    dump = server.sql("SELECT create_table_query FROM system.tables WHERE database = 'default'")
+    writer = LiveWriter({"CLICKHOUSE_URLS": server.url})
+    rows = made_up_rows(writer.sample("default.t"), definitions_in(sql for (sql,) in dump))
+    assert writer.insert(rows, 0) == ""
+    assert server.sql("SELECT kind, length(tags), at BETWEEN now() - 3600 AND now() FROM v") == [("it's", 1, 1)]

@@ -23,6 +23,7 @@ def test_an_error_is_not_kept() -> None:
     assert memo.get("k", lambda: 1, int) == 1
 
 
+@pytest.mark.real_time
 def test_threads_that_ask_together_share_one_computation() -> None:
     memo, computed, together = Memo[int](100), [], threading.Barrier(3)
 
