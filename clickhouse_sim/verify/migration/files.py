@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from clickhouse_sim.access.redaction import learn
 from clickhouse_sim.sql.text.lexer import tokens
 from clickhouse_sim.sql.text.script import StatementText, split_script
 from clickhouse_sim.sql.text.sections import up_sections, without_down_sections
@@ -58,9 +57,7 @@ def statements_in(text: str, path: Path, variables: Mapping[str, str]) -> list[F
     statements = []
     with as_usage_error(str(path)):
         for number, section in enumerate(up_sections(text)):
-            section = _VARIABLE.sub(value, section)
-            learn(section)
-            for line, each in _with_lines(section):
+            for line, each in _with_lines(_VARIABLE.sub(value, section)):
                 words = (token[0] for token in tokens(each.with_data)) if _UNSET.search(each.with_data) else ()
                 names = tuple(unset[int(index)] for word in words for index in _UNSET.findall(word))
                 statements.append(FileStatement(each, path, line, number, names))

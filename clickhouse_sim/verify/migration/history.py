@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import islice
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.session.context import cli_profile
@@ -101,9 +102,11 @@ class Replay:
         """Yield a gap with its location for the first failure of each object that the runs need."""
         described = [found for found in map(named, (*new, *self._needed(new).values())) if found.statement]
         needed = {name for found in described for name in found.names}
+        read = {name.table for found in map(named, new) if found.statement for name in found.statement.sources}
         for statement, error in self._failures:
             found = named(statement.text.sql)
-            if touched := sorted(needed & (found.names if found.connects else found.subjects)):
+            at_stake = needed & read if _is_policy(statement) else needed  # a policy only hides rows from a read
+            if touched := sorted(at_stake & (found.names if found.connects else found.subjects)):
                 needed -= set(touched)
                 why = (
                     f"verify could not apply this earlier statement, so {touched[0]} may differ from production: "
@@ -186,6 +189,12 @@ def is_replayed(statement: FileStatement) -> bool:
 def _created_database(sql: str) -> str:
     statement = None if is_about_table(sql) else named(sql).statement
     return statement.targets[0].database if statement and statement.type == "Create" else ""
+
+
+def _is_policy(statement: FileStatement) -> bool:
+    return named(statement.text.sql).statement is None and "POLICY" in (
+        token[0].upper() for token in islice(tokens(statement.text.sql), 5)
+    )
 
 
 def _has_subjects(statement: FileStatement, subjects: Collection[str]) -> bool:

@@ -16,11 +16,11 @@ from clickhouse_sim.sql.session.context import Context
 from clickhouse_sim.sql.text.lexer import tokens
 from clickhouse_sim.sql.text.references import is_lookup_call
 from clickhouse_sim.sql.text.script import is_insert
-from clickhouse_sim.verify.statements.description import Description, describe, engines_in
+from clickhouse_sim.verify.statements.description import Description, constant, describe, engines_in
 from replica.api.errors import ClickHouseError
 from replica.definition.sql_engine.syntax import Node, children, string_of, walk
 
-_FORWARDING_ENGINES = ("Distributed", "Buffer", "Dictionary", "Alias")
+_TABLE_ARGUMENTS = {"Distributed": 2, "Buffer": 1, "Dictionary": 0}  # the place of the table that an engine uses
 # The first word of a statement that changes something, and the second if that is no table, view or dictionary.
 _CHANGES = re.compile("CREATE|ALTER|DROP|RENAME|EXCHANGE|REPLACE|(AT|DE)TACH|TRUNCATE|INSERT|DELETE|UPDATE|OPTIMIZE")
 _OTHER_OBJECTS = re.compile("DATABASE|FUNCTION|USER|ROLE|SETTINGS|PROFILE|QUOTA|NAMED|WORKLOAD|RESOURCE")
@@ -52,17 +52,16 @@ def named(sql: str) -> Named:
         return Named(statement, words, words)
     tree, nodes = statement.tree, list(walk(statement.tree))
     subjects = {name.table for name in statement.targets if name.table}
-    forwarders = [engine for engine in engines_in(tree) if engine["name"] in _FORWARDING_ENGINES]
-    sources = [node["source"] for node in nodes if node["type"] == "Dictionary" and "source" in node]
-    lookups = [children(node, "arguments")[0] for node in nodes if is_lookup_call(node)]
-    targets = {target.get("table_name", "") for target in tree.get("targets", {}).get("targets", ())}
-    names = {*subjects, *statement.facts.table_names, *targets, *_mentioned([*forwarders, *sources, *lookups])}
+    forwarded = [*_engine_tables(tree), *_dictionary_sources(nodes)]
+    targets = (target.get("table_name", "") for target in tree.get("targets", {}).get("targets", ()))
+    looked_up = (_last_part(children(node, "arguments")[0]) for node in nodes if is_lookup_call(node))
+    names = {*subjects, *statement.facts.table_names, *forwarded, *targets, *looked_up}
     changes_query = any(command["command_type"] == "MODIFY_QUERY" for command in statement.alterations)
     has_pattern = any(engine["name"] == "Merge" for engine in engines_in(tree)) or any(
         node.get("table_function", {}).get("name") == "merge" for node in nodes
     )
     changes_database = statement.type in ("Drop", "Rename") and not subjects
-    connects = bool(tree.get("is_materialized_view") or changes_query or forwarders or sources)
+    connects = bool(tree.get("is_materialized_view") or changes_query or forwarded)
     return Named(statement, subjects, names - {""}, connects, has_pattern or changes_database)
 
 
@@ -97,8 +96,9 @@ def connected(statements: Sequence[str], to: Iterable[str]) -> list[int]:
     unsearched = set(wanted)
     while unsearched and not wants_all:
         searched, unsearched = unsearched, set()
+        word = re.compile(rf"(?<!\w)(?:{'|'.join(map(re.escape, searched))})(?!\w)")
         for position, sql in enumerate(statements):
-            if position in chosen or not any(name in sql for name in searched):
+            if position in chosen or not (any(name in sql for name in searched) and word.search(sql)):
                 continue
             found = named(sql)
             if not wanted.isdisjoint(found.names if found.connects else found.subjects):
@@ -110,13 +110,23 @@ def connected(statements: Sequence[str], to: Iterable[str]) -> list[int]:
     return list(range(len(statements))) if wants_all else sorted(chosen)
 
 
-def _mentioned(nodes: Iterable[Node]) -> Iterator[str]:
-    """Yield what may be a name in the arguments of an engine, of a dictionary's source or of dictGet."""
-    for node in (each for argument in nodes for each in walk(argument)):
-        text = node["name"] if node["type"] == "Identifier" else string_of(node)
-        if text:
-            yield text.rpartition(".")[2]
-            yield from _words(text)  # it may be a query
+def _engine_tables(tree: Node) -> Iterator[str]:
+    for engine in engines_in(tree):
+        if (place := _TABLE_ARGUMENTS.get(engine["name"])) is not None:
+            yield from map(_last_part, children(engine, "arguments")[place : place + 1])
+
+
+def _dictionary_sources(nodes: Iterable[Node]) -> Iterator[str]:
+    for pair in (node for node in nodes if node["type"] == "Pair"):
+        if pair["first"].lower() == "table":
+            yield _last_part(pair["second"])
+        elif pair["first"].lower() == "query" and (query := named(string_of(pair["second"]) or "SELECT 1")).statement:
+            yield from query.names
+
+
+def _last_part(argument: Node) -> str:
+    """Return the table of an identifier or a string such as 'db.table', or an empty text if it is computed."""
+    return (constant(argument, "") or "").rpartition(".")[2]
 
 
 def _words(text: str) -> set[str]:

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from clickhouse_sim.access.redaction import learn
 from clickhouse_sim.cluster.layout import DEFAULT_REPLICAS
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.throwaway.cluster import ThrowawayCluster
@@ -56,6 +57,8 @@ def prepare(path: Path, options: Options) -> Prepared:
         options, summary = replace(options, replicas=1), replace(summary, assumes_one_server=True)
     named_by_new = [*(each.text.sql for each in new), *_named_by_options(options)]
     needed = _needed([*schema, *filter(is_replayed, history)], named_by_new)
+    for statement in (*needed, *new):
+        learn(statement.text.with_data)
     if not (options.clickhouse_config or options.against):
         options = replace(
             options, clusters=tuple(dict.fromkeys([*options.clusters, *clusters_of(history, [*needed, *new])]))
