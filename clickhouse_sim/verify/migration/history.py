@@ -115,6 +115,8 @@ class Replay:
                 remedy = (
                     "If it needs a table that no migration creates, put that into a file and give it as --schema."
                 )
+                if error.name == "NOT_IMPLEMENTED":
+                    remedy = "Check by hand that it does not change what the new files do."
                 yield statement.location, Cause("history-failed", why, remedy)
 
     def as_applied(self) -> list[str]:

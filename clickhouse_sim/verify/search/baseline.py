@@ -174,7 +174,9 @@ class Baseline:
         The rows that merge in the tables of `merging` are already reported.
         """
         causes = [*gaps(self.clean, self._raw[1], self._options), *clock_partitions(self.clean, self._clock)]
-        causes += [*merged_rows(self.clean, merging), *self._clock_values.gaps()]
+        causes += merged_rows(self.clean, merging)
+        if not self._options.script:  # its text is fixed, so its dates come from the stored rows or from a server
+            causes += self._clock_values.gaps()
         return [*causes, *filter(None, (self._later_statements, self._untested_lag))]
 
     def _deduplication(self, backend: Backend, launcher: Launcher) -> Judgement:

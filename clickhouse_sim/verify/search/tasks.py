@@ -269,7 +269,7 @@ class Worker:
         kept = {*judgement.error_logs, *(difference.table for difference in judgement.differences)}
         result.scratch += [name for name in seen.leftovers.contents if name not in kept]
         result.may_share_state |= bool(seen.exit.restarts) and not seen.exit.has_used_state
-        if judgement.passed and (clock_values := self._experiment.known.clock_values):
+        if judgement.passed and not self._options.script and (clock_values := self._experiment.known.clock_values):
             result.gaps += clock_values.gaps_in(seen)
         if judgement.passed and (timing := Timing.of(seen)):
             result.timings.append(timing)

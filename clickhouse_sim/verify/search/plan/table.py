@@ -324,8 +324,10 @@ class Plan:
 
     def _has_no_effect_of_its_own(self, fault: Fault, statement: Statement) -> bool:
         """Return True if another cell of the small plan leaves the same state for the same recovery."""
-        if fault.is_late and statement.kind is Kind.DDL and not self._options.restart:
+        if fault.is_late and (statement.kind is Kind.DDL or statement.removes_nothing) and not self._options.restart:
             return True  # it has ended before the next start, as after a lost response
+        if fault.name == "kill-after-statement" and all(each.removes_nothing for each in self._clean.statements):
+            return True  # a restart of the server keeps all that these add
         steps = self._options.script.steps if self._options.script else ()
         ends_file = statement.number >= len(steps) or steps[statement.number].file_start == statement.number
         if statement.kind is Kind.SESSION:
