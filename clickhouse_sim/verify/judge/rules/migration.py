@@ -123,10 +123,13 @@ def views_into(table: str, tables: Tables) -> list[Definition]:
 
 def reachable(first: Iterable[str], following: Mapping[str, Collection[str]]) -> set[str]:
     """Return the first names, and all that follow from them."""
-    names = list(first)
-    for name in names:
-        names += [each for each in following.get(name, ()) if each not in names]
-    return set(names)
+    found = set(first)
+    waiting = list(found)
+    while waiting:
+        new = set(following.get(waiting.pop(), ())) - found
+        found |= new
+        waiting += new
+    return found
 
 
 def nodes_of(statement: Statement) -> list[Node]:
