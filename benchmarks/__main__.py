@@ -201,7 +201,7 @@ def _bench(name: str, inserts: int, absent_for: int, on_zookeeper: bool, passes:
 
             return verify_times
         case "verify-migration":
-            from benchmarks.verify_times import verify_migration
+            from benchmarks.migration_times import verify_migration
 
             return verify_migration
         case "verify-cpu":

@@ -66,18 +66,6 @@ def verify_times() -> list[Row]:
     return rows
 
 
-def verify_migration() -> list[Row]:
-    """Verify two migrations of five statements: one until its first finding, and one that passes."""
-    folder, arguments = ROOT / "examples/migrations", ["--schema", "schema.sql", "--migration"]
-    unsafe = measure([*arguments, "swap.sql", "--fail-fast"], folder, status=1)
-    safe = measure([*arguments, "view_then_backfill.sql"], folder)
-    return [
-        Row("verify swap.sql, first finding", SECONDS.format(unsafe.seconds)),
-        Row("verify view_then_backfill.sql, pass", SECONDS.format(safe.seconds)),
-        Row("verify view_then_backfill.sql, runs", f"{safe.report['executions']:,}"),
-    ]
-
-
 def arguments_for(program: str) -> list[str]:
     """Return the arguments of `chsim verify` for one of the ordinary programs."""
     return ["--schema", f"{program}.sql", *_PROGRAMS[program].split()]

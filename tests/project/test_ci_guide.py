@@ -16,7 +16,7 @@ pytestmark = pytest.mark.parametrize(
 
 
 def test_the_guide_links_each_workflow_and_shows_the_commands_of_the_first(workflow):
-    guide = (ROOT / "docs/guides/verify.md").read_text()
+    guide = "".join((ROOT / f"docs/guides/{name}.md").read_text() for name in ("verify", "migrations"))
     assert f"(../../examples/{workflow.name})" in guide
     if workflow.stem == "github-actions":
         steps = yaml.safe_load(workflow.read_text())["jobs"]["verify"]["steps"]

@@ -55,7 +55,7 @@ def test_console_examples_match_the_output(page: str, tmp_path: Path) -> None:
     [
         ("fresh_timestamp.py", "", 1),
         ("staging.py", "", 1),
-        ("recreate_view.sql", "", 1),
+        ("migrations/folder", "", 1),
         ("modify_query.sql", "", 0),
         ("fresh_timestamp_fixed.py", "--faults lost-response", 0),
         pytest.param("fresh_timestamp_fixed.py", "", 0, marks=pytest.mark.exhaustive),

@@ -1,0 +1,131 @@
+"""The state that the runs start from: the part of the history that is replayed, its rows, and its servers."""
+
+import pytest
+
+from clickhouse_sim.testing import ThrowawayCluster
+from clickhouse_sim.verify.migration.names import connected
+from clickhouse_sim.verify.migration.preparation import prepare
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.options.errors import BadOptions
+
+TABLE = "CREATE TABLE {} (id UInt64, amount UInt64) ENGINE = MergeTree ORDER BY id"
+EVENTS = TABLE.format("events")
+ADD = "ALTER TABLE events ADD COLUMN IF NOT EXISTS note String"
+VIEW = "CREATE MATERIALIZED VIEW mv TO copies AS SELECT * FROM events"
+
+
+@pytest.fixture
+def prepared(tmp_path):
+    def prepared(*files, schema=None, **options):
+        (folder := tmp_path / "db").mkdir(exist_ok=True)
+        for number, text in enumerate(files, start=1):
+            (folder / f"{number}_m.sql").write_text(text)
+        if schema:
+            (path := tmp_path / "schema.sql").write_text(schema)
+            options["schema"] = path
+        return prepare(folder, Options((), migration=folder, **options))
+
+    return prepared
+
+
+def rows_of(prepared):
+    with ThrowawayCluster(1) as cluster:
+        cluster.reset(schema=prepared.schema)
+        return dict(cluster.sql("SELECT table, sum(rows) FROM system.parts WHERE active GROUP BY table"))
+
+
+@pytest.mark.parametrize(
+    ("statement", "is_needed"),
+    [
+        (VIEW, True),
+        ("ALTER TABLE mv MODIFY QUERY SELECT id FROM other JOIN events USING id", True),
+        ("CREATE TABLE d (id UInt64) ENGINE = Distributed(default, currentDatabase(), events, id)", True),
+        ("CREATE DICTIONARY d (id UInt64) PRIMARY KEY id SOURCE(CLICKHOUSE(TABLE events)) LAYOUT(FLAT())", True),
+        ("RENAME TABLE old TO events", True),
+        ("CREATE TABLE d (id UInt64) ENGINE = Distributed(default, currentDatabase(), other, events)", False),
+        ("CREATE TABLE other (events UInt64 COMMENT 'events') ENGINE = MergeTree ORDER BY events", False),
+        ("CREATE VIEW report AS SELECT * FROM events", False),
+        ("CREATE TABLE other AS events", False),
+    ],
+)
+def test_only_what_passes_rows_to_or_from_a_table_is_connected_to_it(statement, is_needed):
+    assert connected([statement], [ADD]) == ([0] if is_needed else [])
+
+
+def test_connections_are_followed_to_their_end():
+    earlier = [TABLE.format("copies"), TABLE.format("lookup"), TABLE.format("other"), EVENTS]
+    earlier += [f"{VIEW} WHERE joinGet('db.lookup', 'amount', id)"]
+    assert connected(earlier, [ADD]) == [0, 1, 3, 4]
+    assert connected(earlier, ["INSERT INTO events SELECT * FROM merge('^o')"]) == [0, 1, 2, 3, 4]
+
+
+def test_the_runs_have_the_connected_tables_with_rows(prepared):
+    history = [EVENTS, TABLE.format("copies"), TABLE.format("gone"), VIEW.replace("mv TO copies", "old TO gone")]
+    rows = rows_of(prepared(";".join(history), f"DROP VIEW old; {VIEW}; {TABLE.format('other')}", ADD))
+    assert rows.keys() == {"events", "copies"}
+    assert rows["events"] == rows["copies"] > 1
+
+
+def test_given_rows_stay_and_the_target_of_a_copy_stays_empty(prepared):
+    schema = f"{EVENTS}; INSERT INTO events VALUES (1, 2)"
+    copy = "INSERT INTO copies (id, amount) SELECT id, amount FROM events"
+    assert rows_of(prepared(f"{ADD}; {TABLE.format('copies')}", copy, schema=schema)) == {"events": 1}
+
+
+def test_a_stated_result_gets_no_further_rows(prepared):
+    schema = f"{EVENTS}; {TABLE.format('copies')}; INSERT INTO events VALUES (1, 2)"
+    assert rows_of(prepared(VIEW, schema=schema)).keys() == {"events", "copies"}
+    assert rows_of(prepared(VIEW, schema=schema, assertions=("SELECT 1",))) == {"events": 1}
+
+
+def test_one_error_lists_all_variables_and_macros(prepared):
+    table = "CREATE TABLE events ON CLUSTER {{c}} (id UInt8) ENGINE = ${R}MergeTree('/{zone}/{shard}', '{replica}')"
+    with pytest.raises(BadOptions, match=r"Add --var c=VALUE --var R=VALUE --var DB=VALUE --macro zone=VALUE$"):
+        prepared(f"{table} ORDER BY id", "CREATE DATABASE ${DB}", ADD)
+
+
+@pytest.mark.parametrize(
+    ("failing", "new", "is_gap"),
+    [
+        ("ALTER TABLE events DROP COLUMN absent", ADD, True),
+        ("ALTER TABLE events DROP COLUMN absent", TABLE.format("other"), False),
+        (f"ALTER TABLE events DROP COLUMN absent; DROP TABLE events; {EVENTS}", ADD, False),
+        ("CREATE MATERIALIZED VIEW mv TO events AS SELECT * FROM absent", ADD, True),
+        ("CREATE ROW POLICY own ON events USING id = 1 TO ALL", "INSERT INTO events SELECT * FROM events", True),
+        ("CREATE ROW POLICY own ON events USING id = 1 TO ALL", ADD, False),
+        ("ALTER TABLE events UPDATE amount = absent WHERE 1", ADD, False),
+    ],
+)
+def test_a_failure_in_the_history_is_a_gap_where_it_matters(prepared, failing, new, is_gap):
+    found = [(location[-9:], cause.kind) for location, cause in prepared(EVENTS, f"\n{failing}", new).gaps]
+    assert found == ([("2_m.sql:2", "history-failed")] if is_gap else [])
+
+
+REPLICATED = EVENTS.replace("MergeTree", "ReplicatedMergeTree('/events', '{replica}')")
+
+
+@pytest.mark.parametrize(
+    ("files", "options", "replicas"),
+    [
+        ([EVENTS, ADD], {}, 1),
+        ([EVENTS, f"{ADD} COMMENT 'not ON CLUSTER or Replicated'"], {}, 1),
+        ([REPLICATED, ADD], {}, 1),
+        ([REPLICATED], {}, None),
+        ([TABLE.format("other ON CLUSTER default"), EVENTS], {}, None),
+        ([EVENTS, ADD], {"deployment": "cloud"}, None),
+        ([EVENTS, ADD], {"replicas": 2}, 2),
+    ],
+)
+def test_files_for_one_server_get_one(prepared, files, options, replicas):
+    found = prepared(*files, **options)
+    assert (found.options.replicas, found.summary.assumes_one_server) == (replicas, replicas == 1)
+
+
+def test_only_the_history_shows_that_a_cluster_exists(prepared):
+    new = f"{TABLE.format('a ON CLUSTER main')}; {TABLE.format('b ON CLUSTER mian')}"
+    assert prepared(TABLE.format("other ON CLUSTER main"), new).options.clusters == ("main",)
+
+
+@pytest.mark.parametrize("first", ["SELECT 1", "CREATE DATABASE shop"])
+def test_the_history_runs_in_the_runners_database(prepared, first):
+    assert "CREATE TABLE shop.events" in prepared(first, EVENTS, ADD, database="shop").schema

@@ -1,0 +1,5 @@
+-- migrate:up
+CREATE TABLE events (id UInt64, day Date, amount UInt64) ENGINE = MergeTree ORDER BY id
+
+-- migrate:down
+DROP TABLE events

@@ -1,0 +1,1 @@
+ALTER TABLE events ON CLUSTER main DROP COLUMN note;

@@ -1,0 +1,7 @@
+-- +goose Up
+-- +goose StatementBegin
+CREATE TABLE events (id UInt64, day Date, amount UInt64) ENGINE = MergeTree ORDER BY id;
+-- +goose StatementEnd
+
+-- +goose Down
+DROP TABLE events;

@@ -1,0 +1,6 @@
+-- +goose Up
+ALTER TABLE events ADD COLUMN shop String AFTER note;
+ALTER TABLE events ADD INDEX by_shop shop TYPE set(10);
+
+-- +goose Down
+DROP TABLE events;

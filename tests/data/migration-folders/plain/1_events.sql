@@ -1,0 +1,1 @@
+CREATE TABLE events (id UInt64, day Date, amount UInt64) ENGINE = MergeTree ORDER BY id;
