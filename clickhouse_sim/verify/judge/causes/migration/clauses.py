@@ -25,7 +25,7 @@ def cluster_clause(migration: Migration, statements: Sequence[Statement]) -> str
         if sent.changes_definitions and not (sent.is_distributed_ddl or sent.is_logged_ddl or sent.changes_session)
     ]
     local = [sent for sent in local if "Alter" not in sent.facts.actions or not sent.uses_keeper]
-    if not (local and migration.on_cluster):
+    if not (local and migration.on_cluster) or len(migration.clean.topology.servers) == 1:
         return ""
     return f"Add{migration.on_cluster} to each {_kinds([_verb(migration.tree(sent)) for sent in local])}."
 

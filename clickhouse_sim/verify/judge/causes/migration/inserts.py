@@ -65,8 +65,9 @@ def _insert(migration: Migration, insert: Statement, wrong: Set[str], emptied: s
         _postponed(migration, insert) if exposed else "",
         f"Give the INSERT into {target} SETTINGS {', '.join(settings)}." if settings else "",
     )
-    needs_pause = any(migration.is_live(table) and _is_fed(migration, table) for table in exposed)
     needs_restart = not relies_on_ids and any(map(migration.keeps_copies, tables))
+    refilled = filter(migration.keeps_copies, tables - deleted) if needs_restart else ()
+    needs_pause = any(migration.is_live(table) and _is_fed(migration, table) for table in refilled)
     return Step(insert, tables, text, needs_pause=needs_pause, needs_restart=needs_restart)
 
 
@@ -163,7 +164,9 @@ def _filling_create(migration: Migration, create: Statement, emptied: set[str]) 
     target, is_by_name = table, "columns_list" in tree
     for view in (command for command in create.commands if isinstance(command, CreateView) and not command.inner):
         target, is_by_name = f"{view.target_database}.{view.target_table}", True
-    removal = _removal(migration, create, target, emptied) if migration.keeps_copies(target) else ""
+    removal = (
+        _removal(migration, create, target, emptied) if _keeps_earlier_attempt(migration, create, target) else ""
+    )
     text = sentences(
         f"Create {migration.name(table)} {how}, and then add:",
         *migration.missing_syncs(create),
@@ -172,7 +175,13 @@ def _filling_create(migration: Migration, create: Statement, emptied: set[str]) 
         _postponed(migration, create),
         "List the columns in the order of the SELECT." if is_by_name else "",
     )
-    return Step(create, {table, target}, text, needs_pause=migration.is_live(target), needs_restart=bool(removal))
+    return Step(
+        create,
+        {table, target},
+        text,
+        needs_pause=migration.is_live(target),
+        needs_restart=migration.keeps_copies(target),
+    )
 
 
 def _appended_partitions(migration: Migration, alter: Statement) -> Step | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Set
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.history.observation import Observation
@@ -47,15 +48,19 @@ def changes_rows(statement: Statement, table: str) -> bool:
 
 
 class Migration:
-    """`live` are the tables into which other clients insert. Names of tables include their database."""
+    """The statements that succeeded, in their order. Names of tables include their database."""
 
     def __init__(self, clean: Observation, files: Script, options: Options) -> None:
         self.clean = clean
         self.runner = files.runner
         self._steps = files.steps
         self.statements = [sent for sent in clean.history.statements if not (sent.error or sent.is_of_other_client)]
-        self.live = set(map(clean.tables.shown, live_tables(options, clean)))
-        self._release = options.clickhouse_version
+        self._options = options
+
+    @cached_property
+    def live(self) -> set[str]:
+        """The tables into which other clients insert."""
+        return set(map(self.clean.tables.shown, live_tables(self._options, self.clean)))
 
     def tree(self, statement: Statement) -> Node:
         """Return an empty tree for the few statements that have none."""
@@ -108,10 +113,10 @@ class Migration:
 
     @property
     def cluster(self) -> str:
-        """The migration's own cluster as SQL, or else the usual one. It is empty for a single server."""
+        """The migration's own cluster as SQL, or else the usual one, which a single server lacks."""
         usual = on_cluster(self.clean).removeprefix(" ON CLUSTER ")
         own = next(filter(None, (self.tree(sent).get("cluster") for sent in self.statements)), "")
-        if not (usual and own):
+        if not own:
             return usual
         return own if own.isidentifier() else string_literal(own)
 
@@ -149,7 +154,7 @@ class Migration:
 
     def by_release(self, change: Version, since: str, before: str) -> str:
         """Return the words for the stated release. Without one, return both, since a release lacks later settings."""
-        if self._release:
-            return before if is_before(self._release, change) else since
+        if stated := self._options.clickhouse_version:
+            return before if is_before(stated, change) else since
         release = ".".join(map(str, change))
         return f"{since} since ClickHouse {release}, or else {before}, and state yours with --clickhouse-version"

@@ -60,7 +60,9 @@ def _by_renames(migration: Migration, swap: Statement, names: set[str], *, is_co
 def _replaces(migration: Migration, statement: Statement, table: str) -> bool:
     if any(table in (old, new) for old, new, _ in statement.renames()):
         return True
-    return statement.changes_definitions and statement.empties(table)
+    is_ddl = any(isinstance(command, CreateTable | DropTable) for command in statement.commands)
+    is_view = any(definition.source for definition in migration.clean.history.initial[table])
+    return is_ddl and statement.empties(table) and not is_view
 
 
 def _names_involved(migration: Migration, table: str) -> set[str]:

@@ -96,18 +96,16 @@ def _backfills(migration: Migration, view: Definition) -> Iterator[Step]:
     between = [sent for sent in migration.before(copy) if sent.number > create.number]
     if any(sent.facts.kills or sent.facts.lists_queries for sent in between):
         return
-    kill = f"KILL QUERY{migration.on_all_servers} WHERE query_kind = 'Insert' SYNC;"
-    setting = ""
-    if not migration.cluster:
-        setting = migration.by_release(_NOTHING_TO_KILL, "SETTINGS kill_throw_if_noop = 0", "")
-    text = sentences(
-        f"Create {migration.name(view.name)} before the INSERT into {migration.name(view.target)}."
-        if create.number > copy.number
-        else "",
-        f"Right before the INSERT into {migration.name(view.target)}, end the inserts that began without the view:",
-        kill,
+    target = migration.name(view.target)
+    steps = [
+        f"Right before the INSERT into {target}, end the inserts that began without the view:",
+        f"KILL QUERY{migration.on_all_servers} WHERE query_kind = 'Insert' SYNC;",
         *map(migration.sync, sorted(copy.reads)),
-        f"Give the KILL {setting}." if setting else "",
         "Writers must retry a killed insert.",
-    )
-    yield Step(copy, {view.target}, text, {copy})
+    ]
+    if create.number > copy.number:
+        steps.insert(0, f"Create {migration.name(view.name)} before the INSERT into {target}.")
+    if not migration.cluster:
+        setting = migration.by_release(_NOTHING_TO_KILL, "SETTINGS kill_throw_if_noop = 0", "no settings")
+        steps.append(f"Give the KILL {setting}.")
+    yield Step(copy, {view.target}, sentences(*steps), {copy})
