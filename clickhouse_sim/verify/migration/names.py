@@ -55,7 +55,8 @@ def named(sql: str) -> Named:
     forwarded = [*_engine_tables(tree), *_dictionary_sources(nodes)]
     targets = (target.get("table_name", "") for target in tree.get("targets", {}).get("targets", ()))
     looked_up = (_last_part(children(node, "arguments")[0]) for node in nodes if is_lookup_call(node))
-    names = {*subjects, *statement.facts.table_names, *forwarded, *targets, *looked_up}
+    read = (name.table for name in statement.sources)
+    names = {*subjects, *read, *statement.facts.table_names, *forwarded, *targets, *looked_up}
     changes_query = any(command["command_type"] == "MODIFY_QUERY" for command in statement.alterations)
     has_pattern = any(engine["name"] == "Merge" for engine in engines_in(tree)) or any(
         node.get("table_function", {}).get("name") == "merge" for node in nodes

@@ -23,7 +23,16 @@ from clickhouse_sim.verify.report import Cause
 from replica.protocol.plurals import listed
 
 _SPELLED_OUT = 3  # steps; an annotation has no room for more
-_REASONS = (MISSING_TABLE, WRONG_DEFINITION, "select-on-each-replica", "disconnected-view")
+_WITHOUT_FAULTS = ("doubled-target", "merged-rows", "not-replicated", "refused-insert", "wrong-target")
+# Of the reasons that a judgement can have, these are about the statements, and not about a stated result.
+_REASONS = (
+    *_WITHOUT_FAULTS,
+    MISSING_TABLE,
+    WRONG_DEFINITION,
+    "disconnected-view",
+    "local-ddl",
+    "select-on-each-replica",
+)
 _CUT_OFF = "Without a pause, the view needs a cut-off in time: see docs/guides/migrations.md."
 _OF_NAMES = (MISSING_TABLE, WRONG_DEFINITION, "changed-rows", "unexplained")  # a repetition that found other names
 _OF_WRITERS = (
@@ -36,6 +45,7 @@ _OF_WRITERS = (
 )
 # No step does the work of these causes' own remedies.
 _KEPT = (
+    *_WITHOUT_FAULTS,
     "changed-sharding-key",
     "failed-quorum",
     "ignored-view-error",
@@ -64,6 +74,8 @@ def with_migration_remedy(cause: Cause, migration: Migration, judgement: Judgeme
     wrong = {name for table in differing for name in upstream(table, migration.clean.tables.definitions)}
     views = list(view_steps(migration))
     steps = _steps(migration, wrong, views)
+    if cause.kind == "doubled-target":  # its own remedy removes that statement
+        steps = [step for step in steps if step.statement.number != cause.statement]
     blamed = [step for step in steps if step.tables & wrong or not wrong]
     is_of_writers = cause.kind in _OF_WRITERS
     pauses = any(step.needs_pause for step in steps) or (is_of_writers and not any(step in views for step in blamed))

@@ -21,7 +21,6 @@ PRINTED_SETTINGS = re.compile(r"Give the (INSERT into \w+|KILL) (SETTINGS .*?)\.
 BY_RELEASE = re.compile(r"(\w+ = \S+) since ClickHouse [\d.]+, or else (\w+ = \w+), and state yours with --[\w-]+")
 
 LIVE, RESTART = "--faults live-insert --statement", "--faults lost-response --statement"
-MAIN_FAULTS = "--faults lost-response,live-insert --accept not-fired"
 ONE_SERVER = "--replicas 1"
 ON = "ON CLUSTER default"
 SCHEMA = (EXAMPLES / "migrations/schema.sql").read_text()
@@ -129,8 +128,8 @@ CASES = {
     "view on one server": labelled(
         "view_on_one_server",
         f"{LIVE} 2",
-        "live-insert",
-        4,
+        "local-ddl",
+        2,
         (1, 2, 3, SQL, 4),
         edits={f"Add {ON} to each CREATE": ("_mv TO", f"_mv {ON} TO")},
     ),
@@ -221,6 +220,17 @@ CASES = {
         3,
         (SQL,),
         (MONTHLY, "SELECT *"),
+    ),
+    "copy of a table and its totals": Case(
+        SCHEMA + SCHEMA.replace("events", "old_events").replace("totals", "old_totals"),
+        """TRUNCATE TABLE events; TRUNCATE TABLE totals;
+        INSERT INTO events SELECT * FROM old_events;
+        INSERT INTO totals SELECT * FROM old_totals FINAL""",
+        "",
+        "doubled-target",
+        4,
+        (1, 2, SQL, 3),
+        edits={"Remove line 3 (INSERT INTO totals": ("", "")},
     ),
     "copy, then delete": Case(
         EVENTS,
@@ -334,9 +344,9 @@ def followed(case, remedy, release):
     return script
 
 
-@pytest.mark.parametrize("plan", [MAIN_FAULTS, pytest.param("", marks=pytest.mark.exhaustive)], ids=["main", "all"])
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
-def test_the_first_remedy_passes(verify, tmp_path, case, plan):
+def test_the_first_remedy_passes(verify, tmp_path, case):
     (path := tmp_path / "migration.sql").write_text(case.wrong)
     options = f"--fail-fast {case.options}"
     cause = failures(verify(f"--migration {path} {options} {case.faults}", (), case.schema))[0]["cause"]
@@ -352,6 +362,6 @@ def test_the_first_remedy_passes(verify, tmp_path, case, plan):
         for number, text in enumerate(files, start=1):
             (folder / f"{number}_fixed.sql").write_text(text)
         given = f"--migration {folder} --latest {len(files)} --clickhouse-version {release}"
-        result = verify(f"{given} {options} {plan}", (), case.schema)
+        result = verify(f"{given} {options}", (), case.schema)
         assert result.exit_code == 0, (release, files, [run["cause"] for run in failures(result)])
     assert not re.search(r"\b(program|cells?|sources?)\b", f"{cause['explanation']} {remedy}")
