@@ -62,6 +62,7 @@ class _Flow:
 
     def __init__(self, clean: Observation, clock: Clock) -> None:
         self._tables, self._clock = clean.tables, clock
+        self._is_migration = clean.history.before is not None
         self._read = lru_cache(maxsize=8)(Definitions)
         self._stored: dict[TableName, dict[str, str]] = defaultdict(dict)
         self._temporary: dict[TableName, Definition] = {}
@@ -149,6 +150,8 @@ class _Flow:
         times: set[str] = set()
         contents = self._tables.contents.get(self._tables.shown(str(table.name)))
         if all(attempt.fills(column) for attempt in write.attempts):
+            if self._is_migration and write.is_copy:  # the stored rows may well be recent
+                return True
             times.update(*(attempt.distinct[column] for attempt in write.attempts))
         elif contents and column in contents.columns:
             times = contents.distinct(column)

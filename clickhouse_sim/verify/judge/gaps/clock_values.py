@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.scope import CLOCK_FUNCTION
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.report import Cause
 
@@ -168,7 +169,11 @@ def clock_values(
 
     `read_input` is called only if a value looks like the time.
     """
+    if first.is_migration and not _calls_clock(first, in_definitions=hashes_defaults):
+        return ClockValues(clock, frozenset(), False, frozenset(), frozenset(), frozenset())
     partitions, later_partitions = _partition_values(first), _partition_values(again)
+    if first.is_migration:  # `clock_partitions` follows each call in SQL to its partition
+        partitions = {}
     coarse = _in_both(partitions, later_partitions, clock.is_coarse)
     precise = {
         place
@@ -180,7 +185,7 @@ def clock_values(
     query_ids = _in_both(_query_ids(first), _query_ids(again), clock.names_period)
     fixed: set[str] = set()
     if coarse or hashed or tokens or query_ids:
-        fixed = clock.times_in(read_input())
+        fixed = clock.times_in([*read_input(), *_stored_values(first)])
 
     def from_clock(found: _Values) -> frozenset[tuple[str, str]]:
         return frozenset(place for place, values in found.items() if not clock.times_in(values) <= fixed)
@@ -193,6 +198,20 @@ def clock_values(
         from_clock(coarse),
         frozenset(precise),
     )
+
+
+def _calls_clock(seen: Observation, *, in_definitions: bool) -> bool:
+    """Return True if SQL asks for the time. Otherwise a file of SQL has its recent times from the stored rows."""
+    described = [statement.facts for statement in seen.history.statements]
+    if in_definitions:
+        described += seen.history.definitions
+    return any(CLOCK_FUNCTION.fullmatch(function) for facts in described for function in facts.functions)
+
+
+def _stored_values(seen: Observation) -> set[str]:
+    """Return the values that the tables had before a migration, which are its input."""
+    tables = seen.history.before.contents.values() if seen.history.before else ()
+    return {value for table in tables for row in table.rows for value in row}
 
 
 def _value_gap(subject: str, remedy: str) -> Cause:

@@ -29,7 +29,7 @@ def gaps(clean: Observation, again: Tables, options: Options) -> list[Cause]:
     """Return the gaps that a run without faults shows. `again` are the tables of the other such run."""
     key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
     causes = [key, skipping_read(clean), *scattered_versions(clean), *clean.blind_spots]
-    causes += [*_equal_rows(clean, again), *_uncompared_tables(clean), _order_dependent(clean)]
+    causes += [*_equal_rows(clean, again), *_uncompared_tables(clean), _order_dependent(clean, options)]
     causes.append(_without_rows(clean, options))
     causes += needs_model(clean, options) if options.against else [_unsupported_statement(clean)]
     second_part = clean.history.statements[clean.history.first_part :]
@@ -154,11 +154,15 @@ def _without_rows(clean: Observation, options: Options) -> Cause | None:
     return None
 
 
-def _order_dependent(clean: Observation) -> Cause | None:
+def _order_dependent(clean: Observation, options: Options) -> Cause | None:
     """Return a gap if a function whose result depends on the order of its rows can decide what is written."""
     statements = clean.history.statements
     last_write = max((statement.number for statement in statements if not statement.is_read), default=0)
+    is_current = not (options.clickhouse_version or options.against)
     for read in statements[:last_write]:
+        # Any of the values is right in a backfill. They matter only to a retry that is deduplicated by its rows.
+        if clean.is_migration and is_current and read.is_insert and not read.facts.has_order_by:
+            continue
         if read.reads and (functions := sorted(filter(_ORDER_DEPENDENT.fullmatch, read.facts.functions))):
             if functions[0].startswith("group") and "arraySort" in read.facts.functions:
                 continue
@@ -166,7 +170,8 @@ def _order_dependent(clean: Observation) -> Cause | None:
                 f"In {read.label}, the result of {listed(functions)} depends on the order in which rows are read. "
                 "That order can change between attempts, and no fault changes it."
             )
-            return Cause("order-dependent", why, "Use min, max or argMax, and sort an array with arraySort.")
+            remedy = "Use min, max or argMax, and sort an array with arraySort."
+            return Cause("order-dependent", why, remedy, statement=read.number)
     return None
 
 

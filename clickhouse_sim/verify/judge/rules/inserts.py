@@ -40,7 +40,7 @@ _ABOUT_VALUES = (
 
 def tables_to_try(migration: Migration) -> list[str]:
     """Return the tables whose inserts use something that has changed, through a view or a Distributed table."""
-    after, uses = migration.after, _uses(migration.after)
+    after, uses = migration.after, _uses(migration)
     entrances = {view.source for view in views_in(after.definitions)} | set(after.distributed)
     found = []
     for name in sorted(entrances):
@@ -54,17 +54,19 @@ def changes_on_the_way(table: str, uses: dict[str, set[str]], migration: Migrati
     return reachable([table], uses) & migration.changed
 
 
-def _uses(tables: Tables) -> dict[str, set[str]]:
+def _uses(migration: Migration) -> dict[str, set[str]]:
     """Return, for each name, the objects that an insert into it needs next. A string may name a dictionary."""
-    uses = defaultdict(set)
+    tables, uses = migration.after, defaultdict(set)
+    known = migration.before.definitions.keys() | tables.definitions.keys()
     for name in tables.distributed:
         uses[name].add(tables.shown(name))
     for name, definitions in tables.definitions.items():
         for definition in definitions:
-            facts, database = facts_of(definition.sql), name.partition(".")[0]
+            facts = facts_of(definition.sql)
             uses[name].update(map(".".join, facts.tables))
             uses[name].update(f"function {function}" for function in facts.functions)
-            uses[name].update(f"{each}.{word}" for word in facts.strings for each in (database, *facts.strings))
+            if any(function.startswith(("dict", "joinGet")) for function in facts.functions):
+                uses[name].update(other for other in known if other.partition(".")[2] in facts.strings)
             if definition.source:
                 uses[definition.source].add(name)
                 uses[name].add(definition.target)
@@ -104,7 +106,8 @@ def refused_insert(table: str, error: ClickHouseError, migration: Migration) -> 
     if isinstance(error, OnlyDeclared | NotImplementedInModel):
         why = f"Whether rows can still be inserted into {table} was not checked: {reason}."
         return inconclusive("unsupported-statement", why, "Verify it on a real server, with --against.")
-    changed = changes_on_the_way(table, _uses(migration.after), migration)
+    uses = _uses(migration)
+    changed = changes_on_the_way(table, uses, migration)
     gone = changed - migration.after.definitions.keys()
     blamed = migration.last_change(gone or changed)
     number = blamed.number if blamed else 0
@@ -117,7 +120,7 @@ def refused_insert(table: str, error: ClickHouseError, migration: Migration) -> 
         return Judgement(Verdict.INCONCLUSIVE, Cause("live-rows", why, remedy, statement=number), gap="live-rows")
     why = f"After the migration, an insert into {table} fails: {reason}."
     needing = [
-        view.name for view in views_in(migration.after.definitions) if gone & _uses(migration.after)[view.name]
+        view.name for view in views_in(migration.after.definitions) if gone & uses[view.name]
     ]
     if needing:
         remedy = f"Keep {min(gone)}, or first drop the view {needing[0]}, which uses it."

@@ -307,6 +307,8 @@ DICTIONARY = (
     f"CREATE OR REPLACE DICTIONARY known {ALL} (id UInt64, tag String) PRIMARY KEY id "
     "SOURCE(CLICKHOUSE(TABLE 'events')) LAYOUT(HASHED()) LIFETIME(60);"
 )
+RECENT = TABLE + "INSERT INTO events (id, day) VALUES (1, today());"
+BY_DAY = table("stage", COLUMNS.replace("Date", "Date DEFAULT today()"), key="id PARTITION BY day")
 ORDINARY = {
     "nothing to create": (EVENTS, TABLE.replace("TABLE", "TABLE IF NOT EXISTS")),
     "nothing to drop": ("", "DROP TABLE IF EXISTS events"),
@@ -314,6 +316,8 @@ ORDINARY = {
     "truncate": (EVENTS, "TRUNCATE TABLE events"),
     "delete": (EVENTS, "ALTER TABLE events DELETE WHERE 1"),
     "mutation of a new table": ("", f"{NAMES} ALTER TABLE names UPDATE name = 'a' WHERE 1"),
+    "recent rows": (RECENT, f"{BY_DAY} INSERT INTO stage SELECT * FROM events"),
+    "any value": (EVENTS, TOTALS + backfilled(SUMS.replace("sum(fee)", "any(fee)"))),
     "new refreshable view": (EVENTS, TOTALS + REFRESHED),
     "changed refreshable view": (
         EVENTS + TOTALS + REFRESHED,
@@ -336,6 +340,11 @@ ORDINARY = {
 @pytest.mark.parametrize("case", ORDINARY)
 def test_an_ordinary_migration_has_no_gap(migrate, case):
     assert causes(migrate(*ORDINARY[case])) == RIGHT
+
+
+def test_a_copy_into_the_partition_of_today_is_still_a_gap(migrate):
+    migration = f"{BY_DAY} INSERT INTO stage (id) SELECT id FROM events"
+    assert causes(migrate(RECENT, migration)) == [(3, "clock-partition", 0)]
 
 
 @pytest.mark.parametrize("name", ["cut_off", "modify_query", "swap", "view_then_backfill"])
