@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import lru_cache, partial
 
 import pyarrow as pa
 
@@ -14,10 +15,17 @@ from clickhouse_sim.sql.session.query_settings import checked_settings, view_set
 from clickhouse_sim.sql.session.setting_rules import refuse_settings
 from clickhouse_sim.sql.text.references import TableName
 from replica.api.errors import NotFoundColumnInBlock
-from replica.definition.sql_engine.rows import describe
+from replica.definition.expression.engine_evaluator import non_deterministic_functions
+from replica.definition.sql_engine.memo import Memo
+from replica.definition.sql_engine.rows import arrow_stream, describe
 from replica.definition.sql_engine.syntax import children, parse, to_sql, walk
 from replica.schema import Column, TableSchema, parse_type
 from replica.storage.runtime.environment import OtherTables, Snapshot
+
+_KEPT_BLOCK_BYTES = 2**17
+_ENTRY_BYTES = 2**14  # a guess for the texts and schemas
+_RESULTS = Memo[pa.Table](2**23)
+_UNFLAGGED = ("sleep", "grouparraysample")  # system.functions does not tell that these differ from the repeatable
 
 
 class ViewEngine:
@@ -40,6 +48,23 @@ class ViewEngine:
         settings: Sequence[tuple[str, str]] | None = None,
     ) -> pa.Table:
         settings = self._defaults if settings is None else settings
+        run = partial(self._run, select, source, rows, schema, target, others, settings)
+        if others or rows.nbytes > _KEPT_BLOCK_BYTES or not _is_repeatable(select, schema):
+            return run()
+        # The replicas of one process check the same view, and the runs of a verification send it the same rows.
+        key = (select, source, bytes(arrow_stream(rows)), schema, target, tuple(settings))
+        return _RESULTS.get(key, run, lambda result: _ENTRY_BYTES + rows.nbytes + result.get_total_buffer_size())
+
+    def _run(
+        self,
+        select: str,
+        source: tuple[str, str],
+        rows: pa.Table,
+        schema: TableSchema,
+        target: TableSchema,
+        others: OtherTables | None,
+        settings: Sequence[tuple[str, str]],
+    ) -> pa.Table:
         if rows.num_rows:  # without rows, the caller is validating a materialized view or reading a plain one
             select = _first_branch(select)
             if others:
@@ -60,6 +85,18 @@ class ViewEngine:
             )
             selected = selected_rows(connection, sql, TableSchema(columns))
             return selected if rows.num_rows else selected.replace_schema_metadata(dict(described))
+
+
+@lru_cache(maxsize=256)
+def _is_repeatable(select: str, schema: TableSchema) -> bool:
+    """Return whether the same rows are sure to give the same result again, and nothing else happens meanwhile."""
+    aliases = (f"SELECT {column.default}" for column in schema.columns if column.default_kind == "ALIAS")
+    nodes = [node for text in (select, *aliases) for node in walk(parse(text))]
+    calls = {node["name"].lower() for node in nodes if node["type"] == "Function"}
+    if any("table_function" in node for node in nodes) or any(call.startswith(_UNFLAGGED) for call in calls):
+        return False
+    calls.discard("arrayjoin")  # it is flagged only because it changes the number of rows
+    return not calls or calls.isdisjoint(non_deterministic_functions())
 
 
 def _clauses(copy_engine: str) -> dict[str, str]:

@@ -111,7 +111,7 @@ async def check_unused_by_views(source: Name, dropped: set[str], views: Views, w
 def _may_read(view: CreateView, columns: Collection[str]) -> bool:
     """Return False if the text of a view shows that it needs none of these columns, which saves two analyses."""
     nodes = list(walk(parse(view.select)))
-    if view.joined or any("Asterisk" in node["type"] or "Matcher" in node["type"] for node in nodes):
+    if view.joined or any(node["type"].endswith(("Asterisk", "Matcher")) or node.get("is_natural") for node in nodes):
         return True
     names = [node["name"].split(".") for node in nodes if node["type"] == "Identifier"]
     # `a.b` may be read with its table or an alias in front, with a subcolumn behind it, or as all of `a`.

@@ -181,3 +181,26 @@ async def test_a_column_that_a_view_reads_in_any_way_cannot_be_dropped(
     )
     with pytest.raises(ClickHouseError, match="referenced by materialized view"):
         await sql(f"ALTER TABLE source DROP COLUMN `{column}`")
+
+
+@pytest.mark.parametrize(
+    ("value", "results"),
+    [
+        ("k + 1", 1),
+        ("rand64()", 2),
+        ("drawn", 2),
+        ("(SELECT x FROM generateRandom('x UInt64') LIMIT 1)", 2),
+        ("(SELECT count() FROM seen)", 2),
+    ],
+)
+async def test_a_view_gives_equal_rows_the_same_result_only_if_it_must(
+    cluster: Cluster, value: str, results: int
+) -> None:
+    sql = await session(
+        cluster,
+        "CREATE TABLE source (k UInt8, drawn UInt64 ALIAS rand64()) ENGINE = Null",
+        "CREATE TABLE seen (v UInt64) ENGINE = Memory",
+        f"CREATE MATERIALIZED VIEW v TO seen AS SELECT {value} AS v FROM source",
+        *["INSERT INTO source VALUES (1)"] * 2,
+    )
+    assert await sql("SELECT count(), uniqExact(v) FROM seen") == f"2\t{results}\n"
