@@ -69,6 +69,7 @@ ADAPTERS = {
     "replica/definition/sql_engine/connection.py": {"threading"},
     "replica/definition/sql_engine/engine.py": {"os", "threading"},
     "replica/definition/sql_engine/functions.py": {"threading"},
+    "replica/definition/sql_engine/memo.py": {"os", "threading"},
     "replica/definition/sql_engine/json_arguments.py": {"secrets"},
     "replica/definition/sql_engine/landlock.py": {"os"},
     "replica/definition/sql_engine/process.py": {"os", "socket", "subprocess", "threading"},

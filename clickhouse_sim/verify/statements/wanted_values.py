@@ -98,9 +98,9 @@ class WantedValues:
                 wanted = {key: ANY}
             case "notEquals", _:
                 wanted = ANY
-            case "greater" | "greaterOrEquals", int(bound) | float(bound):
+            case "greater" | "greaterOrEquals", (int() | float()) as bound:
                 wanted = Between(low=bound + (function == "greater"))
-            case "less" | "lessOrEquals", int(bound) | float(bound):
+            case "less" | "lessOrEquals", (int() | float()) as bound:
                 wanted = Between(high=bound - (function == "less"))
             case _:
                 return
@@ -123,25 +123,23 @@ class WantedValues:
                 wanted = [wanted]
             case "mapKeys", _, [str(key), *_]:
                 wanted = {key: ANY}
-            case "divide" | "intDiv", [int(divisor) | float(divisor)], Moment() as moment:
+            case "divide" | "intDiv", [(int() | float()) as divisor], Moment() as moment:
                 wanted = replace(moment, per_second=moment.per_second * divisor)
-            case "multiply", [int(factor) | float(factor)], Moment() as moment if factor:
+            case "multiply", [(int() | float()) as factor], Moment() as moment if factor:
                 wanted = replace(moment, per_second=moment.per_second / factor)
             case _, _, Moment() as moment if function in _TICKS:
                 wanted = replace(moment, per_second=_TICKS[function])
             case _, _, Moment() as moment if function.startswith("toUUID"):
                 wanted = replace(moment, is_uuid=True)
-            case "length", _, int(length) if length <= _MOST_ELEMENTS:
-                wanted = Length(length)
             case "length", _, _:
-                wanted = ANY
+                wanted = Length(wanted) if isinstance(wanted, int) and wanted <= _MOST_ELEMENTS else ANY
             case "if" | "multiIf", _, _:
                 self._want_branch(arguments, wanted, names)
                 return
             case _ if function.startswith(_READS_JSON):
                 keys = constants[:-1] if function == "JSONExtract" else constants  # which ends with a type
-                for key in reversed(keys):
-                    wanted = {key: wanted} if isinstance(key, str) else [wanted]
+                for step in reversed(keys):
+                    wanted = {step: wanted} if isinstance(step, str) else [wanted]
         self._want(arguments[0], wanted, names)
 
     def _want_branch(self, arguments: Sequence[Node], wanted: Wanted, names: Names) -> None:

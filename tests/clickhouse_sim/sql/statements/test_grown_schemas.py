@@ -3,10 +3,12 @@
 import pytest
 
 from clickhouse_sim.verify.reading.column_roles import column_roles
+from replica.api.commands import ColumnDefinition, CreateSpecialTable
 from replica.api.errors import (
     ClickHouseError,
     IllegalTypeOfArgument,
     NotImplementedInModel,
+    OnlyDeclared,
     UnknownIdentifier,
     UnknownTable,
 )
@@ -204,3 +206,14 @@ async def test_a_view_gives_equal_rows_the_same_result_only_if_it_must(
         *["INSERT INTO source VALUES (1)"] * 2,
     )
     assert await sql("SELECT count(), uniqExact(v) FROM seen") == f"2\t{results}\n"
+
+
+async def test_a_coalescing_table_that_an_earlier_release_only_declared_still_loads(cluster: Cluster) -> None:
+    engine, columns = "CoalescingMergeTree", (ColumnDefinition("k", "UInt8"),)
+    table = CreateSpecialTable("default", "t", columns, engine=engine, clauses=f"{engine} ORDER BY k", arguments={})
+    await (await cluster.start("r1")).server.execute(table)
+    await cluster.kill("r1")
+    sql = await session(cluster)
+    with pytest.raises(OnlyDeclared):
+        await sql("INSERT INTO t VALUES (1)")
+    await sql("DROP TABLE t")
