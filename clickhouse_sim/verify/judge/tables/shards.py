@@ -45,8 +45,14 @@ def skipping_read(clean: Observation) -> Cause | None:
 
 
 def scattered_versions(clean: Observation) -> Iterator[Cause]:
-    """Object to a sharding key that may separate the versions of a row, although this input has no such row."""
+    """Object to a sharding key that may separate the versions of a row, although this input has no such row.
+
+    A migration answers only for the keys that it introduces.
+    """
+    before = clean.history.before.contents if clean.is_migration and clean.history.before else {}
     for table, contents in clean.tables.contents.items():
+        if table in before and before[table].scattered_by:
+            continue
         is_intended = contents.split and table in clean.stated.tables
         if contents.scattered_by and contents.rows and not is_intended:
             why = (
