@@ -59,8 +59,8 @@ def judge_clean(seen: Observation) -> Judgement:
     if seen.exit.status and seen.is_migration and refused:
         why = f"Even without a fault, {refused[0].label} fails: {refused[0].summary().error} ({refused[0].error})."
         remedy = seen.advice or "Correct it. If it needs a table that no earlier file creates, add that to --schema."
-        cause = Cause("program-failed", why, remedy, statement=refused[0].number)
-        return Judgement(Verdict.INCONCLUSIVE, cause, gap=cause.kind)
+        failure = Cause("program-failed", why, remedy, statement=refused[0].number)
+        return Judgement(Verdict.INCONCLUSIVE, failure, gap=failure.kind)
     if seen.exit.status:
         errors = errors or [
             f" The server refused {each.label}: {each.summary().error} ({each.error})." for each in refused

@@ -59,7 +59,7 @@ class Migration:
     @cached_property
     def changed(self) -> set[str]:
         """The names that are new, gone, or have another definition on some server."""
-        names = set()
+        names: set[str] = set()
         for server, new in self.after.objects.items():
             old = self.before.objects.get(server, {})
             names.update(name for name in old.keys() | new.keys() if old.get(name) != new.get(name))
@@ -110,7 +110,7 @@ class Migration:
         """Return the last statement that changes the definition of one of these, preferably by its name."""
         changes = [sent for sent in self.run.history.statements if sent.changes_definitions and not sent.error]
         naming = [sent for sent in changes if any(map(sent.names, names))]
-        return (naming or changes or [None])[-1]
+        return (naming or changes)[-1] if changes else None
 
 
 def definition_of(table: str, tables: Tables) -> Definition | None:

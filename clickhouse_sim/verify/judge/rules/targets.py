@@ -145,7 +145,7 @@ def follows_from_views(table: str, migration: Migration) -> bool:
 
 def _behind_views(table: str, migration: Migration) -> set[str]:
     """Return the target, the tables that its views read, and all from which those have their rows."""
-    after, origins = migration.after, defaultdict(set)
+    after, origins = migration.after, defaultdict[str, set[str]](set)
     for name, names in migration.origins.items():
         if name != table:
             origins[name] |= names
