@@ -119,9 +119,7 @@ def refused_insert(table: str, error: ClickHouseError, migration: Migration) -> 
         )
         return Judgement(Verdict.INCONCLUSIVE, Cause("live-rows", why, remedy, statement=number), gap="live-rows")
     why = f"After the migration, an insert into {table} fails: {reason}."
-    needing = [
-        view.name for view in views_in(migration.after.definitions) if gone & uses[view.name]
-    ]
+    needing = [view.name for view in views_in(migration.after.definitions) if gone & uses[view.name]]
     if needing:
         remedy = f"Keep {min(gone)}, or first drop the view {needing[0]}, which uses it."
     else:

@@ -139,7 +139,8 @@ def _postponed(migration: Migration, copy: Statement) -> str:
     changed = [table for table in sorted(tables) if any(changes_rows(sent, table) for sent in later)]
     if not changed:
         return ""
-    return f"Leave {listed(map(migration.name, changed))} as it is until a later file: a repetition reads it again."
+    names = listed(map(migration.name, changed))
+    return f"Move the later changes of {names} into the next file, or a repetition loses rows."
 
 
 def _without_ids(migration: Migration, insert: Statement) -> str:

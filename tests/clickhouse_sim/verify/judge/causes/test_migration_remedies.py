@@ -241,7 +241,7 @@ CASES = {
         "deduplication-off",
         2,
         (1, SQL, 2, NEXT_FILE, 3),
-        edits={"Leave events as it is until a later file": ("", "")},
+        edits={"Move the later changes of events into the next file": ("", "")},
     ),
     "attached partitions": labelled(
         "attach_imported_history", f"{RESTART} 1", "repeated-statement", 1, (SQL, SQL), options=ONE_SERVER
