@@ -20,7 +20,7 @@ def test_only_the_modules_of_verify_that_reach_servers_import_the_model():
     shared += "clickhouse_sim.access.redaction replica.definition.metadata.releases "
     shared += "clickhouse_sim.terminal clickhouse_sim.timeline clickhouse_sim.cluster.processes clickhouse_sim._"
     # The two gaps evaluate the definitions of tables with the SQL engine.
-    exempt = "backends injection reading statements judge.gaps.clock_partitions judge.gaps.merged_rows"
+    exempt = "backends injection migration reading statements judge.gaps.clock_partitions judge.gaps.merged_rows"
     exempt += " judge.rules"  # they read the syntax trees of views and backfills
     exempt += " judge.causes.migration"  # it quotes SQL with the engine's parser
     imports = [

@@ -10,6 +10,7 @@ from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.session.context import cli_profile
 from clickhouse_sim.sql.session.session import Session
 from clickhouse_sim.sql.text.lexer import tokens
+from clickhouse_sim.sql.text.script import split_script
 from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.throwaway.script import parsed_script, run_parsed
 from clickhouse_sim.throwaway.stored_schema import schema_profile
@@ -106,7 +107,7 @@ class Replay:
         for statement, error in self._failures:
             found = named(statement.text.sql)
             at_stake = needed & read if _is_policy(statement) else needed  # a policy only hides rows from a read
-            if touched := sorted(at_stake & (found.names if found.connects else found.subjects)):
+            if touched := sorted(at_stake & (found.subjects | found.inputs | found.outputs)):
                 needed -= set(touched)
                 why = (
                     f"verify could not apply this earlier statement, so {touched[0]} may differ from production: "
@@ -149,11 +150,18 @@ class Replay:
         for table in (*entrances, *(() if had_rows else nulls), *written):
             if table.partition(".")[2] in copied_into or (table not in nulls and self._has_rows(table)):
                 continue
-            for sql in typical_inserts(table, definitions):
-                with suppress(ClickHouseError):  # a constraint or a view may need other values
-                    self._run(sql)
-                    inserts.append(sql)
+            separate = typical_inserts(table, definitions)
+            together = _as_one(separate)  # each insert runs all views
+            inserts += self._accepted(together) or (self._accepted(separate) if together != separate else [])
         return inserts
+
+    def _accepted(self, inserts: Sequence[str]) -> list[str]:
+        accepted = []
+        for sql in inserts:
+            with suppress(ClickHouseError):  # a constraint or a view may need other values
+                self._run(sql)
+                accepted.append(sql)
+        return accepted
 
     def has_rows(self) -> bool:
         return any(map(self._has_rows, _storing(definitions_in(self._definitions().values()))))
@@ -186,6 +194,14 @@ def is_replayed(statement: FileStatement) -> bool:
     if first == "INSERT":
         return statement.text.data is not None
     return first not in ("SELECT", "WITH", "(", "SYSTEM", "KILL", "OPTIMIZE", "CHECK", "SHOW")
+
+
+def _as_one(inserts: Sequence[str]) -> list[str]:
+    """Join the inserts that have the same columns."""
+    values: dict[str, list[str]] = {}
+    for insert in split_script(";".join(inserts)):
+        values.setdefault(insert.sql, []).append(insert.data or "")
+    return [f"{sql} {', '.join(rows)}" for sql, rows in values.items()]
 
 
 def _created_database(sql: str) -> str:

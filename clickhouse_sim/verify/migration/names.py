@@ -30,14 +30,16 @@ _OTHER_OBJECTS = re.compile("DATABASE|FUNCTION|USER|ROLE|SETTINGS|PROFILE|QUOTA|
 class Named:
     """`subjects` are the objects that a statement defines or changes, and `names` all that it needs.
 
-    With `connects`, it passes rows between them, so each is affected by the others. With `names_all`, it finds tables
-    by a pattern or by their database. `statement` is None if the engine has no tree of it, as for a row policy.
+    A view, a dictionary or a Distributed table passes rows from its `inputs` to its `outputs`. With `names_all`, it
+    finds tables by a pattern or by their database. `statement` is None if the engine has no tree of it, as for a
+    row policy.
     """
 
     statement: Description | None
     subjects: Set[str]
     names: Set[str]
-    connects: bool = False
+    inputs: Set[str] = frozenset()
+    outputs: Set[str] = frozenset()
     names_all: bool = False
 
 
@@ -52,18 +54,20 @@ def named(sql: str) -> Named:
         return Named(statement, words, words)
     tree, nodes = statement.tree, list(walk(statement.tree))
     subjects = {name.table for name in statement.targets if name.table}
-    forwarded = [*_engine_tables(tree), *_dictionary_sources(nodes)]
-    targets = (target.get("table_name", "") for target in tree.get("targets", {}).get("targets", ()))
     looked_up = (_last_part(children(node, "arguments")[0]) for node in nodes if is_lookup_call(node))
-    read = (name.table for name in statement.sources)
-    names = {*subjects, *read, *statement.facts.table_names, *forwarded, *targets, *looked_up}
+    forwarded = set(_engine_tables(tree))
+    inputs = {*looked_up, *forwarded, *_dictionary_sources(nodes)} - {""}
+    targets = (target.get("table_name", "") for target in tree.get("targets", {}).get("targets", ()))
+    outputs = {*targets, *forwarded} - {""}
     changes_query = any(command["command_type"] == "MODIFY_QUERY" for command in statement.alterations)
+    if tree.get("is_materialized_view") or changes_query:
+        inputs |= statement.facts.table_names - subjects
+    names = {*subjects, *inputs, *outputs, *statement.facts.table_names, *(name.table for name in statement.sources)}
     has_pattern = any(engine["name"] == "Merge" for engine in engines_in(tree)) or any(
         node.get("table_function", {}).get("name") == "merge" for node in nodes
     )
     changes_database = statement.type in ("Drop", "Rename") and not subjects
-    connects = bool(tree.get("is_materialized_view") or changes_query or forwarded)
-    return Named(statement, subjects, names - {""}, connects, has_pattern or changes_database)
+    return Named(statement, subjects, names - {""}, inputs, outputs, has_pattern or changes_database)
 
 
 def is_about_table(sql: str) -> bool:
@@ -86,29 +90,42 @@ def only_moves_rows(statement: Description | None) -> bool:
 
 
 def connected(statements: Sequence[str], to: Iterable[str]) -> list[int]:
-    """Return the positions of the statements that the objects of some others depend on, or pass rows to.
+    """Return the positions of the statements that some others depend on, or can affect.
 
-    A statement is parsed only if its text has a wanted name, so a long history costs little.
+    A change reaches all that a table's rows pass to. Each of those needs all that it is made of or gets rows from. So
+    a changed view needs the table that it reads, but not that table's other views.
     """
     seeds = [named(sql) for sql in to]
+    changed = {name for seed in seeds for name in (*seed.subjects, *seed.outputs)}
     wanted = {name for seed in seeds for name in seed.names}
-    wants_all = any(seed.names_all for seed in seeds)
-    chosen: set[int] = set()
-    unsearched = set(wanted)
-    while unsearched and not wants_all:
-        searched, unsearched = unsearched, set()
-        word = re.compile(rf"(?<!\w)(?:{'|'.join(map(re.escape, searched))})(?!\w)")
-        for position, sql in enumerate(statements):
-            if position in chosen or not (any(name in sql for name in searched) and word.search(sql)):
-                continue
-            found = named(sql)
-            if not wanted.isdisjoint(found.names if found.connects else found.subjects):
-                chosen.add(position)
-                wants_all |= found.names_all
-                if found.statement:  # otherwise its names are all its words
-                    unsearched |= found.names - wanted
-                    wanted |= found.names
-    return list(range(len(statements))) if wants_all else sorted(chosen)
+    candidates: dict[int, Named] = {}  # only these are parsed, so a long history costs little
+    chosen: dict[int, Named] = {}
+    searched: set[str] = set()
+    sizes = None
+    while sizes != (len(changed), len(wanted)):
+        sizes = len(changed), len(wanted)
+        candidates |= {
+            position: named(statements[position]) for position in _with_word(statements, wanted - searched)
+        }
+        searched |= wanted
+        for position, found in candidates.items():
+            is_affected = not changed.isdisjoint(found.inputs | found.subjects)
+            if is_affected or not wanted.isdisjoint(found.subjects | found.outputs):
+                chosen[position] = found
+            if position in chosen and found.statement:  # otherwise its names are all its words
+                wanted |= found.names
+                if is_affected:
+                    changed |= found.subjects | found.outputs
+    if any(found.names_all for found in (*seeds, *chosen.values())):
+        return list(range(len(statements)))
+    return sorted(chosen)
+
+
+def _with_word(statements: Sequence[str], names: Set[str]) -> Iterator[int]:
+    word = re.compile(rf"(?<!\w)(?:{'|'.join(map(re.escape, names))})(?!\w)")
+    for position, sql in enumerate(statements):
+        if any(name in sql for name in names) and word.search(sql):  # the first test is far quicker
+            yield position
 
 
 def _engine_tables(tree: Node) -> Iterator[str]:

@@ -38,7 +38,8 @@ def finding_lines(run: Run, *, verbose: bool = False) -> Iterator[str]:
         return
     label = f"NOT CHECKED ({run.gap})" if run.gap else run.verdict.upper()
     yield f"{run.location}: {label}: {' '.join(run.cause.explanation.split())}"
-    yield from (f"  {difference.summary}" for difference in run.differences)
+    if run.verdict is not Verdict.GAVE_UP:  # a migration that has not finished rightly lacks rows
+        yield from (f"  {difference.summary}" for difference in run.differences)
     yield f"  Remedy: {run.cause.remedy}"
     if run.gap in GAPS:
         yield f"  To pass without this check, add --accept {run.gap}"

@@ -59,6 +59,18 @@ def test_connections_are_followed_to_their_end():
     assert connected(earlier, ["INSERT INTO events SELECT * FROM merge('^o')"]) == [0, 1, 2, 3, 4]
 
 
+def test_a_changed_view_needs_its_tables_but_not_their_other_views():
+    view = "CREATE MATERIALIZED VIEW {0}_to_{1} TO {1} AS SELECT * FROM {0}"
+    pairs = [
+        ("events", "copies"),
+        ("events", "other"),
+        ("copies", "totals"),
+        ("imports", "copies"),
+        ("raw", "events"),
+    ]
+    assert connected([view.format(*pair) for pair in pairs], ["DROP VIEW events_to_copies"]) == [0, 2, 3, 4]
+
+
 def test_the_runs_have_the_connected_tables_with_rows(prepared):
     history = [EVENTS, TABLE.format("copies"), TABLE.format("gone"), VIEW.replace("mv TO copies", "old TO gone")]
     rows = rows_of(prepared(";".join(history), f"DROP VIEW old; {VIEW}; {TABLE.format('other')}", ADD))
