@@ -13,6 +13,7 @@ from clickhouse_sim.verify.judge.rules.migration import Migration, definition_of
 from clickhouse_sim.verify.judge.tables.definitions import contrast
 from clickhouse_sim.verify.judge.tables.live_tables import loaded_tables, views_in
 from clickhouse_sim.verify.report import Cause
+from clickhouse_sim.verify.statements.description import destinations
 from replica.definition.sql_engine.syntax import string_of
 from replica.protocol.plurals import listed
 from replica.protocol.quoting import string_literal
@@ -125,13 +126,22 @@ def _cluster(migration: Migration) -> str:
 
 def _lacks_replication(table: Definition, migration: Migration) -> bool:
     """Return True for a MergeTree table that does not replicate, unless it takes the place of such a table."""
-    if not _is_local(table):
+    if not _is_local(table) or table.name in _refreshed(migration):
         return False
     for name in (table.name, migration.run.history.origins().get(table.name, "")):
         if (old := definition_of(name, migration.before)) and _is_local(old):
             return False
     comment = json.loads(table.tree).get("comment")
     return not (comment and _PER_SERVER in (string_of(comment) or ""))
+
+
+def _refreshed(migration: Migration) -> Iterator[str]:
+    """Yield the tables that a refreshable view fills. Each server runs its own, and so gets the same rows."""
+    for name, definitions in migration.after.definitions.items():
+        tree = json.loads(next(iter(definitions)).tree)
+        if "refresh_strategy" in tree:
+            yield name
+            yield from map(str, destinations(tree, name.partition(".")[0]))
 
 
 def _is_local(table: Definition) -> bool:

@@ -319,6 +319,7 @@ ORDINARY = {
     "recent rows": (RECENT, f"{BY_DAY} INSERT INTO stage SELECT * FROM events"),
     "any value": (EVENTS, TOTALS + backfilled(SUMS.replace("sum(fee)", "any(fee)"))),
     "new refreshable view": (EVENTS, TOTALS + REFRESHED),
+    "refreshed on each server": (EVENTS, TOTALS.replace("Replicated", "") + REFRESHED),
     "changed refreshable view": (
         EVENTS + TOTALS + REFRESHED,
         f"DROP VIEW daily {ALL}; {REFRESHED.replace('1 DAY', '2 DAY')}",
