@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field, replace
+from itertools import compress
 
 from replica.protocol.quoting import backquote
 
@@ -21,6 +22,12 @@ class LiveRows:
     def statement(self) -> str:
         """Its comment distinguishes it from the program's. With names in the data, it survives a new column."""
         return f"INSERT INTO {quoted_name(self.table)} /* live-insert */ FORMAT TSVWithNames"
+
+    def without(self, columns: Set[str]) -> LiveRows:
+        """Leave these columns to their defaults."""
+        kept = [name not in columns for name in self.types]
+        types = dict(compress(self.types.items(), kept))
+        return replace(self, types=types, rows=tuple(tuple(compress(row, kept)) for row in self.rows))
 
     def only(self, number: int) -> LiveRows:
         """Keep the row with this number, from 1, or all for 0."""

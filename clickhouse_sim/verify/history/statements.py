@@ -58,6 +58,9 @@ ABOUT_REQUESTS = {"SESSION_IS_LOCKED", "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"}
 _REMOVES_NOTHING = re.compile(
     r"Create\w*|Alter|ADD_\w+|COMMENT_COLUMN|MODIFY_(COLUMN|COMMENT|SETTING)|MATERIALIZE_(INDEX|PROJECTION)"
 )
+_REDEFINES = re.compile(
+    r"DROP_(COLUMN|INDEX|PROJECTION|CONSTRAINT)|(MODIFY|REMOVE)_(TTL|QUERY|ORDER_BY)|RESET_SETTING|MATERIALIZE_\w+"
+)
 _SQL_LENGTH = 400
 _WORD = re.compile(r"[^\W_]+")
 _LITERALS = re.compile(r"\?(?: , \?)+")
@@ -228,6 +231,16 @@ class Statement:
             return False
         replaces = any(getattr(command, "or_replace", False) for command in self.commands)
         return not replaces and all(map(_REMOVES_NOTHING.fullmatch, self.facts.actions))
+
+    @property
+    def only_defines(self) -> bool:
+        """True if it creates, drops or alters a definition, so that a repetition neither undoes nor doubles it."""
+        if self.removes_nothing:
+            return True
+        if self.kind is Kind.DDL:
+            return not (self.is_copy or self.is_swap)
+        others = [action for action in self.facts.actions if not _REMOVES_NOTHING.fullmatch(action)]
+        return self.kind is Kind.CHANGE and all(map(_REDEFINES.fullmatch, others))
 
     @property
     def is_move(self) -> bool:
@@ -604,6 +617,9 @@ class History:
             if statement.attempts or statement.reads or not only_defines:
                 names -= statement.facts.table_names
         return names
+
+    def only_defines(self) -> bool:
+        return all(statement.only_defines for statement in self.statements)
 
     def is_within_additions(self, statement: Statement) -> bool:
         """Return True if neither this statement nor the next removes anything.

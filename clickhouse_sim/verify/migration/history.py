@@ -10,7 +10,7 @@ from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.session.context import cli_profile
 from clickhouse_sim.sql.session.session import Session
 from clickhouse_sim.sql.text.lexer import tokens
-from clickhouse_sim.sql.text.script import split_script
+from clickhouse_sim.sql.text.script import is_insert, split_script
 from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.throwaway.script import parsed_script, run_parsed
 from clickhouse_sim.throwaway.stored_schema import schema_profile
@@ -21,8 +21,8 @@ from clickhouse_sim.verify.migration.names import connected, is_about_table, nam
 from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.statements.definitions import definitions_in
-from clickhouse_sim.verify.statements.typical_rows import typical_inserts
-from replica.api.errors import ClickHouseError
+from clickhouse_sim.verify.statements.typical_rows import typical_inserts, with_readers
+from replica.api.errors import ClickHouseError, UnknownDatabase, UnknownTable
 from replica.api.rows import Scan
 from replica.protocol.quoting import backquote
 
@@ -44,13 +44,21 @@ class Replay:
         self._database = database or "default"
         self._databases = {"default"}
 
-    def apply_schema(self, statements: Sequence[FileStatement]) -> None:
-        """Raises BadOptions, since the user can correct this file."""
+    def apply_schema(self, statements: Sequence[FileStatement], *, may_wait: bool) -> list[FileStatement]:
+        """Raises BadOptions, since the user can correct this file.
+
+        With `may_wait`, return the inserts into tables that do not exist yet, which the history may create.
+        """
+        waiting = []
         for statement in statements:
             try:
                 self._apply(statement.text.with_data)
             except ClickHouseError as error:
+                if may_wait and isinstance(error, UnknownTable | UnknownDatabase) and is_insert(statement.text.sql):
+                    waiting.append(statement)
+                    continue
                 raise BadOptions(f"Cannot apply {statement.location}: {error.message} ({error.name})") from None
+        return waiting
 
     def select_database(self, statements: Sequence[FileStatement]) -> None:
         """Use the database of `--database`, as a runner does. If one of the statements creates it, wait for that."""
@@ -146,11 +154,12 @@ class Replay:
         sources = {view.source for each in definitions.values() for view in each}
         written = [table for table in _storing(definitions) if table not in entrances]
         nulls = [table for table in definitions if _engine(definitions, table) == "Null" and table in sources]
+        read = with_readers(definitions, (found.statement.tree for found in map(named, new) if found.statement))
         had_rows = any(map(self._has_rows, written))
         for table in (*entrances, *(() if had_rows else nulls), *written):
             if table.partition(".")[2] in copied_into or (table not in nulls and self._has_rows(table)):
                 continue
-            separate = typical_inserts(table, definitions)
+            separate = typical_inserts(table, read)
             together = _as_one(separate)  # each insert runs all views
             inserts += self._accepted(together) or (self._accepted(separate) if together != separate else [])
         return inserts

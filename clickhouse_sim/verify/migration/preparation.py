@@ -72,12 +72,15 @@ def prepare(path: Path, options: Options) -> Prepared:
         _check_values([*schema, *history, *new], [name for name in used if name not in known])
         replay = Replay(cluster, options.database)
         replay.select_database(needed)
-        replay.apply_schema([each for each in needed if each.path == options.schema])
-        states_rows = bool(options.expect or options.assertions) and replay.has_rows()
+        rows = replay.apply_schema([each for each in needed if each.path == options.schema], may_wait=bool(history))
+        has_rows = bool(rows) or replay.has_rows()
         replay.select_database(needed)  # the schema may have used another
         replay.apply_history([each for each in needed if each.path != options.schema])
+        replay.apply_schema(rows, may_wait=False)
         statements = replay.as_definitions(named_by_new) if history else replay.as_applied()
-        if not states_rows:  # further rows would make the stated result untrue
+        if not (
+            has_rows and (options.expect or options.assertions)
+        ):  # further rows would make the stated result untrue
             statements += replay.fill(named_by_new)
         return Prepared(options, _joined(statements), summary, [*selection.gaps, *replay.gaps(named_by_new)])
 

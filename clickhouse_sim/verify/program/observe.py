@@ -93,6 +93,8 @@ class _Supervisor:
         self._start_phase = conditions.clock.start_phase
         # Only a supervisor can start the program again within the same second.
         self._next_second = conditions.clock.next_second or not (self._start_phase is None or options.restart)
+        # The runner of a migration keeps no state, so only the replicas can make its next start end otherwise.
+        self._futile_starts = _FUTILE_STARTS - 1 if options.script else _FUTILE_STARTS
         self._faulted = self._futile = self._writes = 0
         self._last_write: Statement | None = None
         self._history = history = backend.reset(conditions, places, self)
@@ -217,13 +219,13 @@ class _Supervisor:
         self._futile = 0 if self._faulted > before or (self.recovery and self.recovery.skips()) else self._futile + 1
         if not self._restart:  # a person starts the program later than a supervisor would
             self._backend.release_requests()
-        if self._futile == _FUTILE_STARTS - 1:
+        if self._futile == self._futile_starts - 1:
             self._backend.catch_up()
             if self._start_phase is not None:
                 time.sleep(1 - time.time() % 1)  # a supervisor does not give up within one second
         if self._next_second:
             time.sleep(history.rest_of_second())
-        return self._has_faults and self._restart is not False and self._futile < _FUTILE_STARTS
+        return self._has_faults and self._restart is not False and self._futile < self._futile_starts
 
 
 def _begins_with_long_fault(conditions: Conditions) -> bool:

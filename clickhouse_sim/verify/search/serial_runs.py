@@ -30,6 +30,7 @@ from clickhouse_sim.verify.judge.tables.comparison import Keys, differences
 from clickhouse_sim.verify.judge.tables.keys import automatic_keys
 from clickhouse_sim.verify.judge.tables.live_tables import identifying_keys
 from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.statements.typical_rows import retyped_columns
 
 Observe = Callable[[Conditions], Observation]
 
@@ -78,6 +79,11 @@ class SerialRuns:
         """Yield a serial run of a cell's fault and table that is wrong, or that cannot show a loss."""
         is_live = cell.fault.effect is Effect.LIVE_INSERT
         runs = self._around(cell, 0, observe) if is_live else self._in_a_row(cell, observe)
+        if runs[-1].history.live_error and (sample := self._samples.get(cell.table)):
+            # An old value need not fit the new type of its column.
+            retyped = retyped_columns(cell.table, self._clean.history.initial, self._clean.tables.definitions)
+            self.add_live_table(sample.without(retyped), None)
+            runs = self._around(cell, 0, observe)
         for run in runs:
             if not (judgement := judge_usable(run) or judge_stated(run)).passed:
                 yield run, judgement
@@ -109,7 +115,10 @@ class SerialRuns:
     def _find_effective_rows(self, cell: Injection, observe: Observe) -> None:
         """Try a new value in each further column while a view's target stays the same, as with `uniqState(user)`."""
         table, kept = cell.table, list[str]()
-        unreached = unreached_tables(table, self._clean, self._around(cell, 0, observe), self._keys)
+        runs = self._around(cell, 0, observe)
+        unreached = unreached_tables(table, self._clean, runs, self._keys)
+        if not self._clean.is_proxied and all(run.tables_written(run.attempts).isdisjoint(unreached) for run in runs):
+            return  # no row passes the view's filter
         for column in changeable_columns(self._samples[table])[:_MOST_TRIED_COLUMNS]:
             if not unreached:
                 break

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import json
 import zlib
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 
+from clickhouse_sim.sql.session.context import name_at
+from clickhouse_sim.sql.text.references import possible_tables
 from clickhouse_sim.verify.history.live_rows import quoted_name
 from clickhouse_sim.verify.history.tables import Definition, Definitions
 from clickhouse_sim.verify.statements.description import destinations, engines_in
 from clickhouse_sim.verify.statements.typical_values import ANY, Moment, Place, Wanted, typical_literal, unwrapped
 from clickhouse_sim.verify.statements.wanted_values import Names, WantedValues, call
-from replica.definition.sql_engine.syntax import Node, children, name_parts, to_sql, walk
+from replica.definition.sql_engine.syntax import Node, children, name_parts, parse, to_sql, walk
 from replica.protocol.quoting import backquote
 from replica.schema.types.grammar import TypeName, parse_type_name
 
@@ -74,6 +77,41 @@ def typical_rows(table: str, definitions: Definitions, first: int = 1) -> list[l
     groups = [[layout.row(first + at, plain.values) for at in range(_PLAIN_ROWS)]]
     groups += [[layout.row(number, values)] for number, values in enumerate(filtered, first + _PLAIN_ROWS)]
     return [rows for rows in groups if rows[0]]
+
+
+def retyped_columns(table: str, before: Definitions, after: Definitions) -> set[str]:
+    """Return the columns that an insert can give, and that have another type afterwards."""
+    old, new = (
+        {name: kind for each in state.get(table, ()) for name, kind in _insertable_types(_tree(each)).items()}
+        for state in (before, after)
+    )
+    return {name for name in old.keys() & new.keys() if old[name] != new[name]}
+
+
+def with_readers(definitions: Definitions, statements: Iterable[Node]) -> Definitions:
+    """Add a view for each query and mutation in the statements, so that typical rows also meet their conditions."""
+    extended = dict(definitions)
+    for tree in statements:
+        for node in (tree, *children(tree, "command_list")):
+            if "select" in node:
+                query, read = node["select"], {name.table for name in possible_tables(node["select"], "")}
+            else:
+                query, read = _as_query(node), {name_at(tree, "table")}
+            for table in (name for name in definitions if query and name.partition(".")[2] in read):
+                name, view = f".{len(extended)}", {"type": "CreateQuery", "database": "", "select": query}
+                extended[name] = Counter([Definition(name, json.dumps(view), "", source=table)])
+    return extended
+
+
+def _as_query(change: Node) -> Node | None:
+    """Return a query that filters as this mutation does, or converts as this MODIFY COLUMN does."""
+    if "predicate" in change:
+        return {"type": "SelectQuery", "where": change["predicate"]}
+    column = change.get("col_decl", {})
+    if change.get("command_type") == "MODIFY_COLUMN" and "data_type" in column:
+        new_type = unwrapped(_type(json.dumps(column["data_type"])))
+        return parse(f"SELECT to{new_type.name}({backquote(column['name'])})")
+    return None
 
 
 class _Layout:

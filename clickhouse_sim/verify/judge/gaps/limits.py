@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.tables import Tables
+from clickhouse_sim.verify.history.tables import Contents, Tables
 from clickhouse_sim.verify.judge.gaps.proxy_limits import needs_model
 from clickhouse_sim.verify.judge.tables.comparison import varying_columns
 from clickhouse_sim.verify.judge.tables.shards import scattered_versions, skipping_read, untested_key
@@ -30,7 +30,7 @@ def gaps(clean: Observation, again: Tables, options: Options) -> list[Cause]:
     key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
     causes = [key, skipping_read(clean), *scattered_versions(clean), *clean.blind_spots]
     causes += [*_equal_rows(clean, again), *_uncompared_tables(clean), _order_dependent(clean, options)]
-    causes.append(_without_rows(clean, options))
+    causes.append(_without_rows(clean, options) or (_unmatched_statement(clean) if options.script else None))
     causes += needs_model(clean, options) if options.against else [_unsupported_statement(clean)]
     second_part = clean.history.statements[clean.history.first_part :]
     if options.more_input and not any(statement.has_rows for statement in second_part):
@@ -152,6 +152,28 @@ def _without_rows(clean: Observation, options: Options) -> Cause | None:
         why = "The program only created tables or views, and all tables are empty."
         return Cause("no-rows", why, "If it is a loader, give it input. For a migration, add rows to --schema.")
     return None
+
+
+def _unmatched_statement(clean: Observation) -> Cause | None:
+    """Return a gap if a migration's copy or UPDATE has found no row, so that its repetition would not show."""
+    earlier = clean.history.before.contents if clean.history.before else {}
+    filled = clean.tables_written(attempt for attempt in clean.attempts if attempt.block.num_rows)
+    for statement in clean.history.statements:
+        read = earlier.keys() & map(clean.tables.shown, statement.reads)
+        named = {clean.tables.shown(".".join(name)) for name in statement.facts.tables}
+        copies_nothing = statement.is_insert and bool(read) and named.isdisjoint(filled)
+        updated = [table for table in named & earlier.keys() if statement.mutates(table)]
+        is_update = not statement.facts.actions.isdisjoint(("Update", "UPDATE"))
+        is_same = all(_is_same(earlier[table], clean.tables.contents.get(table)) for table in updated)
+        if copies_nothing or (is_update and updated and is_same):
+            why = f"No row was changed by {statement.label}, so its effect was not tested."
+            remedy = "Put an INSERT of a row that it selects into a file, and add --schema FILE."
+            return Cause("no-rows", why, remedy, statement=statement.number)
+    return None
+
+
+def _is_same(before: Contents, after: Contents | None) -> bool:
+    return after is not None and (before.columns, before.rows) == (after.columns, after.rows)
 
 
 def _order_dependent(clean: Observation, options: Options) -> Cause | None:

@@ -26,6 +26,7 @@ from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.judge.deduplication import ends_deduplicated_copy
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.options.errors import BadOptions
+from clickhouse_sim.verify.search.plan import small_plan
 from clickhouse_sim.verify.search.plan.turns import Turns
 from replica.api.commands import FlushDistributed, Mutate, PartitionCommand
 from replica.api.errors import TimeoutExceeded
@@ -67,35 +68,6 @@ _AT_EVERY_BOUNDARY = (
     "kill-between-table-and-view",
     "memory-limit-midway",
     "timeout-exceeded-midway",
-)
-# The runner of --migration stops at every error and never waits, so all errors with one effect are alike to it.
-_ONE_FOR_EACH_EFFECT = (
-    "lag",
-    "live-insert",
-    "lost-request",  # no effect
-    "lost-response",  # all of it
-    "kill-after-statement",  # the server then starts again, without what it kept in memory
-    "late-request",
-    "keeper-error-late",
-    # A part of the effect.
-    "partial-on-cluster",
-    "unfinished",
-    "session-lost-before-commit",
-    "kill-after-commit",
-    "kill-before-quorum",
-    "kill-between-commits",
-    "keeper-error-late-between-commits",
-    "kill-between-partitions",
-    "kill-between-table-and-view",
-    "shard-failure",
-    "kill-before-async-flush",
-    "kill-before-distributed-send",
-    "kill-after-distributed-send",
-    # Other rows are read.
-    "merge-before-retry",
-    "empty-result",
-    "short-result",
-    "reordered-result",
 )
 _LONG_IN_MAIN_LOOP = ("long-outage", "long-stall", "long-slow-request")
 _LONG_AT_LAST_INSERT = ("long-too-many-parts-outage", "long-stall")
@@ -140,7 +112,7 @@ class Plan:
         kills = kills_program(options, clean)
         defaults = [f for f in FAULTS.values() if f.is_default or (kills and f.ends_program)]
         if options.has_small_plan:
-            defaults = [FAULTS[name] for name in _ONE_FOR_EACH_EFFECT]
+            defaults = small_plan.faults(options, clean.history)
         if options.second_copy:
             defaults.append(FAULTS["second-copy"])
         faults = [FAULTS[name] for name in options.faults] or defaults
@@ -219,6 +191,8 @@ class Plan:
         fault, statement = cell.fault, self._clean.statements[cell.statement - 1]
         if cell.is_lag or fault.is_long or fault.adds_client or statement.is_swap:
             return True
+        if self._options.has_small_plan and self._clean.only_defines():
+            return False
         if fault.effect is Effect.DELAY or not is_at_an_end:
             return False
         repeats_a_change = statement.kind is Kind.CHANGE and (
@@ -316,23 +290,11 @@ class Plan:
             is_redundant = statement.number in self.places.polls or (
                 statement.is_read and fault.point is Point.BEFORE_RESPONSE and not fault.is_silent
             )
-            is_redundant |= self._options.has_small_plan and self._has_no_effect_of_its_own(fault, statement)
+            is_redundant |= small_plan.leaves_out(fault, statement, self._options, self._clean)
             if _applies(fault, statement) and (statement.number in self._options.statements or not is_redundant):
                 cell = self._at_statement(fault, statement)
                 times = statement.times_at(fault.point) if fault.point and fault.is_at_commit else 1
                 yield from (replace(cell, skip=skip) for skip in range(min(times, _MOST_COMMITS)))
-
-    def _has_no_effect_of_its_own(self, fault: Fault, statement: Statement) -> bool:
-        """Return True if another cell of the small plan leaves the same state for the same recovery."""
-        if fault.is_late and (statement.kind is Kind.DDL or statement.removes_nothing) and not self._options.restart:
-            return True  # it has ended before the next start, as after a lost response
-        if fault.name == "kill-after-statement" and all(each.removes_nothing for each in self._clean.statements):
-            return True  # a restart of the server keeps all that these add
-        steps = self._options.script.steps if self._options.script else ()
-        ends_file = statement.number >= len(steps) or steps[statement.number].file_start == statement.number
-        if statement.kind is Kind.SESSION:
-            return not ends_file
-        return self._clean.is_within_additions(statement) and not ends_file  # a failure of the next repeats it too
 
     def _selection(self, fault: Fault) -> list[Injection]:
         options, cells = self._options, self._cells[fault]

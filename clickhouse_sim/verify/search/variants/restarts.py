@@ -12,7 +12,7 @@ from clickhouse_sim.verify.search.variants.knowledge import Search
 def resumed_file(search: Search) -> Iterator[Conditions]:
     """Continue at the failed statement, if the first run has repeated an earlier one."""
     process = search.conditions.process
-    if all(statement.removes_nothing for statement in search.clean.history.statements):
+    if search.clean.history.only_defines():
         return  # to repeat fewer of these is no worse
     if search.passed and search.seen.history.could_resume and not process.resumes:
         yield replace(search.conditions, process=replace(process, resumes=True))

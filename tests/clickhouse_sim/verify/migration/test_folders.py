@@ -117,6 +117,20 @@ def test_a_copy_on_one_assumed_server_needs_the_deployment(migrate):
     assert finding(migrate("--replicas 1", *files)) == PASSED
 
 
+@pytest.mark.parametrize(
+    "new", ["ALTER TABLE events UPDATE amount = amount + 1 WHERE", "INSERT INTO events SELECT * FROM events WHERE"]
+)
+def test_a_statement_that_finds_no_row_is_not_verified(migrate, new):
+    result = migrate("--replicas 1 --fail-fast", EVENTS, f"{new} cityHash64(id) = 1")
+    assert finding(result) == ("inconclusive", "no-rows")
+
+
+@pytest.mark.parametrize("new_type", ["UInt64", "UUID", "DateTime"])
+def test_a_string_may_become_another_type(migrate, new_type):
+    new = f"ALTER TABLE events MODIFY COLUMN note {new_type}"
+    assert finding(migrate("--live events", EVENTS + ADD, new)) == PASSED
+
+
 def test_a_gap_without_faults_is_printed_at_once_and_ends_fail_fast(migrate, tmp_path):
     report = json.loads(migrate("--fail-fast", f"{EVENTS} ALTER TABLE events DROP COLUMN absent", DROP).stdout)
     assert (report["exit_code"], report["executions"]) == (3, 2)

@@ -84,6 +84,25 @@ def test_given_rows_stay_and_the_target_of_a_copy_stays_empty(prepared):
     assert rows_of(prepared(f"{ADD}; {TABLE.format('copies')}", copy, schema=schema)) == {"events": 1}
 
 
+def test_the_schema_may_have_rows_for_a_table_of_the_history(prepared):
+    assert rows_of(prepared(EVENTS, ADD, schema="INSERT INTO events VALUES (1, 2)")) == {"events": 1}
+    with pytest.raises(BadOptions, match=r"schema\.sql:1: .*UNKNOWN_TABLE"):
+        prepared(EVENTS, "TRUNCATE TABLE evnts", schema="INSERT INTO evnts VALUES (1, 2)")
+
+
+@pytest.mark.parametrize(
+    "new",
+    [
+        "ALTER TABLE events UPDATE id = id WHERE amount = 4711",
+        "DELETE FROM events WHERE amount = 4711",
+        "INSERT INTO events SELECT id + 1, 0 FROM events WHERE amount = 4711",
+        "CREATE MATERIALIZED VIEW mv ENGINE = Memory AS SELECT id FROM default.events WHERE amount = 4711",
+    ],
+)
+def test_a_row_meets_the_condition_of_a_new_statement(prepared, new):
+    assert "4711" in prepared(EVENTS, new).schema
+
+
 def test_a_stated_result_gets_no_further_rows(prepared):
     schema = f"{EVENTS}; {TABLE.format('copies')}; INSERT INTO events VALUES (1, 2)"
     assert rows_of(prepared(VIEW, schema=schema)).keys() == {"events", "copies"}
