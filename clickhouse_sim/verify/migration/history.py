@@ -16,6 +16,7 @@ from clickhouse_sim.throwaway.script import parsed_script, run_parsed
 from clickhouse_sim.throwaway.stored_schema import schema_profile
 from clickhouse_sim.verify.history.live_rows import quoted_name
 from clickhouse_sim.verify.history.tables import Definitions
+from clickhouse_sim.verify.migration.batches import as_one_alter, batches
 from clickhouse_sim.verify.migration.files import FileStatement
 from clickhouse_sim.verify.migration.names import connected, is_about_table, named, only_moves_rows
 from clickhouse_sim.verify.options.errors import BadOptions
@@ -74,16 +75,21 @@ class Replay:
 
     def apply_history(self, statements: Sequence[FileStatement]) -> None:
         """Production has executed these, so the databases that they use exist, and a failure here is ours."""
-        for statement in statements:
-            found = named(statement.text.sql)
-            try:
-                self._apply_in_any_database(statement)
-            except ClickHouseError as error:
-                if is_about_table(statement.text.sql) and not only_moves_rows(found.statement):
-                    self._failures.append((statement, error))
-                    continue
-            if found.statement and found.statement.tree.get("kind") == "Drop":
-                self._failures = [each for each in self._failures if not _has_subjects(each[0], found.subjects)]
+        for batch in batches(statements):
+            if len(batch) == 1 or not self._accepted([as_one_alter(batch)]):
+                for statement in batch:
+                    self._apply_earlier(statement)
+
+    def _apply_earlier(self, statement: FileStatement) -> None:
+        found = named(statement.text.sql)
+        try:
+            self._apply_in_any_database(statement)
+        except ClickHouseError as error:
+            if is_about_table(statement.text.sql) and not only_moves_rows(found.statement):
+                self._failures.append((statement, error))
+            return
+        if found.statement and found.statement.tree.get("kind") == "Drop":
+            self._failures = [each for each in self._failures if not _has_subjects(each[0], found.subjects)]
 
     def _apply_in_any_database(self, statement: FileStatement) -> None:
         description = named(statement.text.sql).statement
@@ -164,10 +170,11 @@ class Replay:
             inserts += self._accepted(together) or (self._accepted(separate) if together != separate else [])
         return inserts
 
-    def _accepted(self, inserts: Sequence[str]) -> list[str]:
+    def _accepted(self, statements: Sequence[str]) -> list[str]:
+        """Try each statement, and return those that succeed."""
         accepted = []
-        for sql in inserts:
-            with suppress(ClickHouseError):  # a constraint or a view may need other values
+        for sql in statements:
+            with suppress(ClickHouseError):
                 self._run(sql)
                 accepted.append(sql)
         return accepted
@@ -195,14 +202,6 @@ class Replay:
             for table in tables
             if table["create_table_query"] and not table["name"].startswith(".inner")
         }
-
-
-def is_replayed(statement: FileStatement) -> bool:
-    """Return False for a statement of the history that can leave no definition, and no row of its own."""
-    first = next(tokens(statement.text.sql))[0].upper()
-    if first == "INSERT":
-        return statement.text.data is not None
-    return first not in ("SELECT", "WITH", "(", "SYSTEM", "KILL", "OPTIMIZE", "CHECK", "SHOW")
 
 
 def _as_one(inserts: Sequence[str]) -> list[str]:

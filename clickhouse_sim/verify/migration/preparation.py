@@ -11,8 +11,9 @@ from clickhouse_sim.cluster.layout import DEFAULT_REPLICAS
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.history.live_rows import quoted_name
+from clickhouse_sim.verify.migration.batches import is_replayed
 from clickhouse_sim.verify.migration.files import FileStatement, statements_in
-from clickhouse_sim.verify.migration.history import Replay, is_replayed
+from clickhouse_sim.verify.migration.history import Replay
 from clickhouse_sim.verify.migration.names import connected, is_about_table, named
 from clickhouse_sim.verify.migration.selection import Selection, selected
 from clickhouse_sim.verify.migration.servers import (

@@ -216,7 +216,9 @@ class _Supervisor:
         self.second_copy.wait(self._program.check)  # it may hold a lock
         faulted = sum(bool(statement.fault) for statement in history.statements) + history.traffic.failures
         before, self._faulted = self._faulted, faulted
-        self._futile = 0 if self._faulted > before or (self.recovery and self.recovery.skips()) else self._futile + 1
+        self._futile = (
+            0 if self._faulted > before or (self.recovery and self.recovery.makes_progress()) else self._futile + 1
+        )
         if not self._restart:  # a person starts the program later than a supervisor would
             self._backend.release_requests()
         if self._futile == self._futile_starts - 1:

@@ -42,10 +42,12 @@ class Recovery:
         self._earlier = len(self._history.statements)
         return {migration_runner.FIRST_STEP: str(self._first)}
 
-    def skips(self) -> bool:
-        """Return True if the next start leaves out the statement that has just been refused."""
-        last = self._last()
-        return last is not None and self._is_skipped(*last)
+    def makes_progress(self) -> bool:
+        """Return True if the start that has failed got further than all before, or the next will skip its refusal."""
+        if not (last := self._last()):
+            return False
+        earlier = [number for number, _ in _with_steps(self._history.statements[: self._earlier])]
+        return self._is_skipped(*last) or last[0] > max(earlier, default=last[0])
 
     def name_places(self) -> None:
         """Give each statement of the runner its place in the files. Call after the run."""

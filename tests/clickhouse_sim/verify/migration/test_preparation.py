@@ -78,6 +78,23 @@ def test_the_runs_have_the_connected_tables_with_rows(prepared):
     assert rows["events"] == rows["copies"] > 1
 
 
+@pytest.mark.parametrize(
+    "between",
+    [
+        "",
+        "ALTER TABLE events ADD COLUMN IF NOT EXISTS a UInt8",
+        "ALTER TABLE events MATERIALIZE COLUMN a; ALTER TABLE events COMMENT COLUMN id ''",
+        "CREATE TABLE other AS events; DROP TABLE events; RENAME TABLE other TO events",
+        f"CREATE DATABASE d; USE d; {EVENTS}; ALTER TABLE events ADD COLUMN c UInt8; USE default",
+    ],
+)
+def test_joined_alters_give_the_same_table(prepared, between):
+    first, last = (f"ALTER TABLE events ADD COLUMN {name} UInt8 DEFAULT 1 AFTER id" for name in "ab")
+    found = prepared(EVENTS, first, between, last, ADD)
+    assert "default.events (`id` UInt64, `b` UInt8 DEFAULT 1, `a` UInt8 DEFAULT 1, `amount` UInt64)" in found.schema
+    assert not found.gaps
+
+
 def test_given_rows_stay_and_the_target_of_a_copy_stays_empty(prepared):
     schema = f"{EVENTS}; INSERT INTO events VALUES (1, 2)"
     copy = "INSERT INTO copies (id, amount) SELECT id, amount FROM events"
