@@ -459,6 +459,8 @@ class _Verification:
         """Return what would shorten the verification."""
         if reason := self.restarted or self.report.hint:
             return reason
+        if self.options.has_small_plan:
+            return ""
         ways = ["more cores" if mode.is_concurrent else "concurrent runs"]
         if backoff > _NOTICEABLE_BACKOFF_SECONDS:
             ways.append("a shorter backoff")

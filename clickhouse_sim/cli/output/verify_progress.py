@@ -54,7 +54,7 @@ class VerifyProgress(Watcher):
         text = f"Expected: about {_duration(total)} for {counted(cells, self._unit)}"
         if self._budget is not None and total > self._budget:
             text += f", but --budget ends it after {_duration(self._budget)}"
-        write(f"{text}. {printable(without_known(advice))}\n", err=True)
+        write(f"{text}. {printable(without_known(advice))}".rstrip() + "\n", err=True)
 
     def starting(self, name: str, done: int, total: int) -> None:
         left = f"about {_duration(self._seconds_left)} left"

@@ -61,7 +61,7 @@ def inconclusive(kind: str, explanation: str, remedy: str, found: Sequence[Diffe
 
 NOT_FIRED = inconclusive(
     "not-fired",
-    "The fault did not fire, because the program's statements or files differed from those without faults.",
+    "The fault did not fire, because the statements or files differed from those without faults.",
     "Make the program send the same batches in the same order in every run.",
 )
 
@@ -255,7 +255,7 @@ def unfinished(seen: Observation) -> Judgement | None:
         return inconclusive(
             "refreshable-view",
             f"The view {views[0]} refreshes by the clock and after each restart, so runs cannot be compared.",
-            "Leave it out of the schema and the program. To verify its query, run it as INSERT … SELECT.",
+            "Leave it out. To verify its query, run it as INSERT … SELECT.",
         )
     if seen.exit.status is None:
         return _timeout(seen.exit)
@@ -274,7 +274,5 @@ def unfinished(seen: Observation) -> Judgement | None:
         return Judgement(Verdict.LOST, Cause("unsent-rows", why, remedy))
     if seen.problem:
         why = f"The tables could not be compared: {seen.problem}."
-        return inconclusive(
-            "not-settled", why, "Check that the program leaves no queue stopped and no mutation failing."
-        )
+        return inconclusive("not-settled", why, "Check that no queue stays stopped, and that no mutation fails.")
     return None

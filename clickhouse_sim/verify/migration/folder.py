@@ -26,9 +26,11 @@ def is_migration(name: str) -> bool:
     return name.lower().endswith(".sql") and not name.lower().endswith(".down.sql") and not name.startswith(".")
 
 
-def migrations_in(folder: Path) -> list[Path]:
-    """Return the files of SQL, without those of subfolders. Raises BadOptions if there are none, or others too."""
-    files = sorted(path for path in folder.iterdir() if not path.is_dir())
+def migrations_in(folder: Path, schema: Path | None = None) -> list[Path]:
+    """Return the files of SQL, without subfolders and `schema`. Raises BadOptions if it has none, or other code."""
+    files = sorted(
+        path for path in folder.iterdir() if not (path.is_dir() or (schema and path.resolve() == schema.resolve()))
+    )
     for path in files:
         if _BEGINS_WITH_NUMBER.match(path.name) and not path.name.lower().endswith((".sql", *_NOT_CODE)):
             raise BadOptions(

@@ -39,8 +39,7 @@ class Replay:
         self._session = Session(schema_profile(cli_profile(cluster.topology.configured)))
         for host in cluster.replicas.running.values():
             host.server.views.refreshes = False
-        self._prelude: list[str] = []  # the statements so far that are about no table, such as CREATE FUNCTION
-        self._statements: list[str] = []  # all so far
+        self._statements: list[str] = []  # those that have succeeded
         self._failures: list[tuple[FileStatement, ClickHouseError]] = []
         self._database = database or "default"
         self._databases = {"default"}
@@ -102,8 +101,6 @@ class Replay:
     def _apply(self, sql: str) -> None:
         self._run(sql)
         self._statements.append(sql)
-        if not is_about_table(sql):
-            self._prelude.append(sql)
         if created := _created_database(sql):
             self._databases.add(created)
             if created == self._database:
@@ -143,11 +140,17 @@ class Replay:
         needed = self._needed(new)
         definitions, inserts = definitions_in(needed.values()), []
         for table in _entrances(definitions):
-            select = f"SELECT formatRowNoNewline('Values', *) FROM {quoted_name(table)} LIMIT {_MOST_KEPT_ROWS}"
+            select = f"SELECT hex(formatRowNoNewline('Values', *)) FROM {quoted_name(table)} LIMIT {_MOST_KEPT_ROWS}"
             if self._has_rows(table):
-                rows = ", ".join(str(row[0]) for row in self._run(select))
+                rows = b", ".join(bytes.fromhex(str(row[0])) for row in self._run(select)).decode(
+                    errors="backslashreplace"
+                )
                 inserts.append(f"INSERT INTO {quoted_name(table)} VALUES {rows}")
-        return [*self._prelude, *_in_order(needed), *inserts]
+        # The others, such as CREATE FUNCTION and SET, are repeated as they were.
+        others = [
+            sql for sql in self._statements if not (is_about_table(sql) or only_moves_rows(named(sql).statement))
+        ]
+        return [*others, *_in_order(needed), *inserts]
 
     def fill(self, new: Sequence[str]) -> list[str]:
         """Insert typical rows into the empty tables that the new statements need, and return those inserts.

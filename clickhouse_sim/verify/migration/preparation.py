@@ -9,6 +9,7 @@ from pathlib import Path
 from clickhouse_sim.access.redaction import learn
 from clickhouse_sim.cluster.layout import DEFAULT_REPLICAS
 from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.sql.text.script import split_script
 from clickhouse_sim.throwaway.cluster import ThrowawayCluster
 from clickhouse_sim.verify.history.live_rows import quoted_name
 from clickhouse_sim.verify.migration.batches import is_replayed
@@ -56,34 +57,42 @@ def prepare(path: Path, options: Options) -> Prepared:
         return Prepared(options, "", summary, selection.gaps)
     if is_unstated(options) and not shows_replicas(schema, history, new):
         options, summary = replace(options, replicas=1), replace(summary, assumes_one_server=True)
-    named_by_new = [*(each.text.sql for each in new), *_named_by_options(options)]
-    needed = _needed([*schema, *filter(is_replayed, history)], named_by_new)
-    for statement in (*needed, *new):
-        learn(statement.text.with_data)
-    if not (options.clickhouse_config or options.against):
-        options = replace(
-            options, clusters=tuple(dict.fromkeys([*options.clusters, *clusters_of(history, [*needed, *new])]))
-        )
+    seeds = [*(each.text.sql for each in new), *_named_by_options(options)]
+    needed = _needed([*schema, *filter(is_replayed, history)], seeds)
+    for text in (*(each.text.with_data for each in (*needed, *new)), *map("=".join, options.variables.items())):
+        learn(text)
     if options.against and not history:  # the servers may have what the model lacks
         _check_values([*schema, *new], ())
         return Prepared(options, _joined(each.text.with_data for each in schema), summary, selection.gaps)
-    with _scratch_cluster(options, clusters_of(history, needed), macros_of(needed)) as cluster:
+    clusters = options.clusters
+    if not options.clickhouse_config:
+        clusters = tuple(dict.fromkeys([*clusters, *clusters_of(history, [*needed, *new])]))
+    if not options.against:
+        options = replace(options, clusters=clusters)
+    with _scratch_cluster(options, clusters, macros_of(needed)) as cluster:
         known = [*_IN_EVERY_PATH, *(name for (name,) in cluster.sql("SELECT macro FROM system.macros"))]
-        used = macros_of([*needed, *([] if options.against else new)])
+        used = macros_of(needed if options.against else [*needed, *new])
         _check_values([*schema, *history, *new], [name for name in used if name not in known])
         replay = Replay(cluster, options.database)
-        replay.select_database(needed)
-        rows = replay.apply_schema([each for each in needed if each.path == options.schema], may_wait=bool(history))
-        has_rows = bool(rows) or replay.has_rows()
+        statements = _state_before(replay, options, needed, seeds, has_history=bool(history))
+        return Prepared(options, _joined(statements), summary, [*selection.gaps, *replay.gaps(seeds)])
+
+
+def _state_before(
+    replay: Replay, options: Options, needed: Sequence[FileStatement], seeds: Sequence[str], *, has_history: bool
+) -> list[str]:
+    """Apply the schema and the history, and return the statements with which each run begins."""
+    replay.select_database(needed)
+    rows = replay.apply_schema([each for each in needed if each.path == options.schema], may_wait=has_history)
+    is_result_stated = bool(options.expect or options.assertions) and (bool(rows) or replay.has_rows())
+    if has_history:
         replay.select_database(needed)  # the schema may have used another
         replay.apply_history([each for each in needed if each.path != options.schema])
         replay.apply_schema(rows, may_wait=False)
-        statements = replay.as_definitions(named_by_new) if history else replay.as_applied()
-        if not (
-            has_rows and (options.expect or options.assertions)
-        ):  # further rows would make the stated result untrue
-            statements += replay.fill(named_by_new)
-        return Prepared(options, _joined(statements), summary, [*selection.gaps, *replay.gaps(named_by_new)])
+    statements = replay.as_definitions(seeds) if has_history else replay.as_applied()
+    if is_result_stated:  # further rows would make it untrue
+        return statements
+    return [*statements, *replay.fill(seeds)]
 
 
 def _script(selection: Selection, every: Sequence[FileStatement]) -> Script:
@@ -107,7 +116,8 @@ def _named_by_options(options: Options) -> list[str]:
 def _needed(earlier: Sequence[FileStatement], new: Sequence[str]) -> list[FileStatement]:
     """Return the earlier statements that the new ones depend on, and those about no table, such as SET."""
     about_tables = [each for each in earlier if is_about_table(each.text.sql)]
-    chosen = connected([each.text.sql for each in about_tables], new)
+    others = [each.text.sql for each in earlier if not (is_replayed(each) or is_about_table(each.text.sql))]
+    chosen = connected([each.text.sql for each in about_tables], [*new, *others])  # a SYSTEM may need its table
     left_out = set(about_tables).difference(about_tables[position] for position in chosen)
     return [each for each in earlier if each not in left_out]
 
@@ -121,7 +131,7 @@ def _scratch_cluster(options: Options, clusters: Sequence[str], macros: Sequence
         DEFAULT_REPLICAS if options.clickhouse_config else 1,
         shards=options.shards or 1,
         config=options.clickhouse_config,
-        clusters=clusters if options.against else options.clusters,
+        clusters=clusters,
         macros=values,
         deployment=options.deployment,
     )
@@ -141,4 +151,5 @@ def _check_values(statements: Sequence[FileStatement], macros: Collection[str]) 
 
 
 def _joined(statements: Iterable[str]) -> str:
-    return "\n;\n".join(statements)
+    """Return one script. Data such as CSV extends to the end of a script, so its INSERT comes last."""
+    return "\n;\n".join(sorted(statements, key=lambda sql: len(split_script(f"{sql}\n;\nSELECT 1")) == 1))

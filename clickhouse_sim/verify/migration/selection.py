@@ -36,7 +36,8 @@ def selected(path: Path, options: Options) -> Selection:
         raise BadOptions("--since and --latest both choose the new files. Keep one of them")
     if not path.is_dir() and (options.since or options.latest):
         raise BadOptions(f"--since and --latest choose among the files of a folder. Use --migration {path.parent}")
-    texts = {file: schema_text(file) for file in (migrations_in(path) if path.is_dir() else [path])}
+    listed = migrations_in(path, options.schema) if path.is_dir() else [path]
+    texts = {file: schema_text(file) for file in listed}
     runner = Runner(options.runner) if options.runner else runner_of(texts)
     ordered = in_order(texts, runner) if path.is_dir() else [path]
     files = {file: statements_in(texts[file], file, options.variables) for file in ordered}
@@ -69,7 +70,9 @@ def _since(base: MergeBase, folder: Path, files: _Files, runner: Runner, variabl
             selection.gaps.append(
                 (f"{path}:{line}", Cause(_GAP, why, "Undo the change, and put it into a new file."))
             )
-    for name in sorted(filter(is_migration, base.changed - {path.name for path in files})):
+    for name in sorted(filter(is_migration, base.changed)):
+        if (folder / name).exists():
+            continue
         why = "This file was deleted or renamed, but servers that have applied it keep its effect."
         selection.gaps.append((f"{folder / name}:1", Cause(_GAP, why, "Restore it, and undo it in a new file.")))
     order = list(files)

@@ -6,6 +6,7 @@ import re
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from clickhouse_sim.verify.report import Report
+from clickhouse_sim.verify.reports.migration_report import finding_lines, migration_lines
 from clickhouse_sim.verify.reports.text_report import conclusion, coverage_lines, headline, remarks, run_lines
 from replica.protocol.plurals import counted
 
@@ -22,7 +23,8 @@ def junit_xml(report: Report) -> str:
         case = SubElement(suite, "testcase", classname="chsim.verify", name=name, time=str(run.program_seconds))
         if run.cause is not None:
             tag = "skipped" if run.gap in accepted else "error" if run.gap else "failure"
-            SubElement(case, tag, type=run.verdict, message=run.cause.explanation).text = "\n".join(run_lines(run))
+            lines = finding_lines(run, verbose=True) if run.location else run_lines(run)
+            SubElement(case, tag, type=run.verdict, message=run.cause.explanation).text = "\n".join(lines)
         if run.output:
             SubElement(case, "system-out").text = run.output
     for gap, count in report.gaps().items():
@@ -34,6 +36,8 @@ def junit_xml(report: Report) -> str:
         for element in (root, suite):
             element.set(name, str(len(suite.findall(f"testcase/{path}"))))
     summary = [headline(report), *coverage_lines(report), *remarks(report), conclusion(report)]
+    if report.migration:
+        summary = list(migration_lines(report, report.migration))
     SubElement(suite, "system-out").text = "\n".join(summary)
     indent(root)
     return _NOT_XML.sub("\ufffd", tostring(root, encoding="unicode")) + "\n"

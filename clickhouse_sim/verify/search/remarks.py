@@ -63,9 +63,12 @@ def assumptions(
     yield f"{release}; {routing}; {servers} in {counted(len(topology.shards), 'shard')}; {writer}"
     if live_tables:
         yield "other clients write rows like the live ones, and retry a failed insert without duplicates (--live)"
-    outage = f"{long_outage_attempts(options)} attempts or {long_outage_seconds(options):g} s"
-    yield f"no outage lasts over {outage}, and no client timeout is over {long_delay(options):g} s"
-    yield from ASSUMPTIONS
+    if options.script:
+        yield from ASSUMPTIONS[:1]
+        yield "no server loses its disk or power (--faults lost-disk)"
+        yield "other rows, other timing and combinations of faults end like these (--schema, --explore)"
+    else:
+        yield from _assumed_of_program(options)
     if options.migration and options.restart is None:
         yield "a failed statement has ended before the file is applied again (--restart)"
     if options.against:
@@ -74,6 +77,12 @@ def assumptions(
         yield "ClickHouse Cloud behaves as documented; its own storage engine did not run"
     if options.tables:
         yield "the tables outside --tables do not matter"
+
+
+def _assumed_of_program(options: Options) -> Iterator[str]:
+    outage = f"{long_outage_attempts(options)} attempts or {long_outage_seconds(options):g} s"
+    yield f"no outage lasts over {outage}, and no client timeout is over {long_delay(options):g} s"
+    yield from ASSUMPTIONS
 
 
 def gaps_of_tasks(results: Collection[Result]) -> list[Cause]:
@@ -101,7 +110,7 @@ def unstated_deployment(clean: Observation) -> Cause | None:
 
 
 def notes_of_baseline(options: Options, clean: Observation) -> Iterator[str]:
-    if not options.against and _has_unused_replicas(clean):
+    if not (options.against or options.script) and _has_unused_replicas(clean):
         yield (
             "The program writes to no replicated table, so none of its rows can be stale. For one server, use "
             "--replicas 1. For ClickHouse Cloud, which replicates such tables, use --deployment cloud."

@@ -122,7 +122,22 @@ def store(text, name="chsim.toml"):
 def test_every_option_has_a_flag_with_the_same_default(parse):
     given, default = parse(FLAGS), Options(("load",))
     unset = [each.name for each in fields(Options) if getattr(given, each.name) == getattr(default, each.name)]
-    assert (unset, parse("load")) == (["migration", "clickhouse_config", "schedule", "no_config"], default)
+    of_migration = ["migration", "since", "latest", "variables", "runner"]
+    assert (unset, parse("load")) == (
+        [*of_migration, "clickhouse_config", "schedule", "no_config", "script"],
+        default,
+    )
+
+
+def test_the_options_of_a_folder_can_be_stored_and_replaced(parse):
+    store('migration = "sub"\nsince = "origin/main"\nrunner = "goose"\nvar = {CLUSTER = "a,b", PREFIX = ""}')
+    stored = parse()
+    assert (stored.since, stored.runner, stored.variables) == (
+        "origin/main",
+        "goose",
+        {"CLUSTER": "a,b", "PREFIX": ""},
+    )
+    assert (parse("--latest 2").since, parse("load").since, parse("load").migration) == ("", "", None)
 
 
 def test_a_migration_and_a_command_replace_each_other(parse):

@@ -276,6 +276,10 @@ def _gave_up(seen: Observation) -> Cause:
     how = f"status {seen.exit.status}" if seen.exit.status else "an error"
     refused = _fatal_refusal(seen)
     why = f"The run ended with {how}{_before_exit(seen, refused)}"
+    if refused and refused.place:
+        why = (
+            f"A failed deploy cannot be repeated, because {refused.label} is then refused: {refused.summary().error}"
+        )
     if refused and refused.stale:
         stale = stale_cause(seen, until=refused)
         return Cause("gave-up", f"{why}. {stale.explanation}", stale.remedy)
@@ -286,7 +290,8 @@ def _gave_up(seen: Observation) -> Cause:
         elif refused and refused.facts.settings.get("keeper_map_strict_mode") in ("1", "true"):
             remedy = "Let a restart take back its lock: store its owner, and first delete the rows of that owner."
         statement = refused.usual_number if refused else 0
-        return Cause("gave-up", f"{why}, and restarts did not help.", remedy, statement=statement)
+        ending = "" if refused and refused.place else ", and restarts did not help"
+        return Cause("gave-up", f"{why}{ending}.", remedy, statement=statement)
     if _was_outlasted(seen):
         why += ", because the outage outlasted its attempts"
         remedy = "If a scheduler or supervisor runs the program again, use --restart. Otherwise retry for longer."

@@ -216,14 +216,12 @@ def test_a_replacing_target_overwrites_sums_but_keeps_a_maximum(migrate, functio
     assert finding(migrate("--replicas 1 --faults live-insert", migration, EVENTS)) == expected
 
 
-def test_an_empty_table_gets_a_live_row_but_cannot_show_a_repeated_copy(migrate):
+def test_an_empty_table_gets_rows_that_show_a_repeated_copy(migrate):
     empty = SCHEMA.partition("INSERT")[0]
     assert finding(migrate(LIVE, example("modify_query"), empty)) == PASSED
     assert finding(migrate(f"{LIVE} --statement 1", example("recreate_view"), empty)) == ("lost", "recreated-view")
-    assert finding(migrate("--live none --faults lost-response --statement 3", example("swap"), empty)) == (
-        "inconclusive",
-        "no-rows",
-    )
+    repeated = "INSERT INTO events SETTINGS deduplicate_insert = 'disable' SELECT id + 1, day, amount FROM events"
+    assert finding(migrate("--live none --faults lost-response", repeated, empty))[0] == "duplicated"
 
 
 @pytest.mark.parametrize("column", ["now64(6)", "generateUUIDv4()"])
@@ -392,7 +390,7 @@ def test_a_repeated_exchange_is_wrong_although_the_rows_match(migrate):
     options = "--live none --faults lost-response --statement 4"
     result = migrate(options, migration, schema)
     assert finding(result) == ("wrong rows", "repeated-exchange")
-    assert "default.events has its definition from before the program" in cause(result)["explanation"]
+    assert "default.events has its old definition" in cause(result)["explanation"]
     renewed = migration.replace("TABLE IF NOT EXISTS", "OR REPLACE TABLE")
     assert finding(migrate(options, renewed, schema)) == PASSED
     assert finding(migrate(options, renewed.replace(DROP_NEW, ""), schema)) == PASSED
@@ -418,9 +416,9 @@ def test_a_restart_that_leaves_the_table_missing_is_a_loss(migrate):
 
 
 def test_a_file_that_cannot_be_applied_again_names_its_statement(migrate):
-    result = migrate("--faults lost-response --statement 2", f"{SYNC} CREATE TABLE {NEW}", EVENTS)
+    result = migrate("--faults lost-response --statement 2", f"{SYNC}\nCREATE TABLE {NEW}", EVENTS)
     assert (finding(result)[0], failures(result)[0]["gap"]) == ("gave up", "restart-failed")
-    assert "statement 2 (CREATE TABLE events_new" in cause(result)["explanation"]
+    assert "line 2 (CREATE TABLE events_new" in cause(result)["explanation"]
 
 
 def test_the_python_api_takes_a_migration():

@@ -101,6 +101,11 @@ def test_a_folder_whose_order_or_content_is_open_is_refused(tmp_path, names, mes
         select(write(tmp_path, **dict.fromkeys(names.split(), "SELECT 1")))
 
 
+def test_the_file_of_schema_may_be_in_the_folder(tmp_path):
+    write(tmp_path, **dict.fromkeys(["1_a.sql", "base.sql"], "SELECT 1"))
+    assert [path.name for path in select(tmp_path, schema=tmp_path / "base.sql", latest=9).new] == ["1_a.sql"]
+
+
 @pytest.mark.parametrize(("text", "message"), [("-- nothing", "has no statements"), ("\nSELECT 'a", "at line 2")])
 def test_a_file_without_whole_statements_is_refused(tmp_path, text, message):
     with pytest.raises(BadOptions, match=message):

@@ -131,6 +131,11 @@ def test_a_string_may_become_another_type(migrate, new_type):
     assert finding(migrate("--live events", EVENTS + ADD, new)) == PASSED
 
 
+def test_an_assertion_reads_the_runners_database(migrate):
+    options = "--database shop --assert 'SELECT count() = {} FROM events'"
+    assert [migrate(options.format(rows), EVENTS, DROP).exit_code for rows in (3, 4)] == [0, 1]
+
+
 def test_a_gap_without_faults_is_printed_at_once_and_ends_fail_fast(migrate, tmp_path):
     report = json.loads(migrate("--fail-fast", f"{EVENTS} ALTER TABLE events DROP COLUMN absent", DROP).stdout)
     assert (report["exit_code"], report["executions"]) == (3, 2)

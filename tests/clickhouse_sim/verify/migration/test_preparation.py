@@ -120,6 +120,22 @@ def test_a_row_meets_the_condition_of_a_new_statement(prepared, new):
     assert "4711" in prepared(EVENTS, new).schema
 
 
+@pytest.mark.parametrize("has_history", [False, True])
+@pytest.mark.parametrize(
+    "rows",
+    [
+        "INSERT INTO events FORMAT CSV\n1,a\n",
+        "INSERT INTO events VALUES (1, '\\xff\\0;')",
+        f"{TABLE.format('other')}; SYSTEM STOP MERGES other; INSERT INTO events SELECT 1, 'a'",
+    ],
+    ids=["csv", "binary", "system"],
+)
+def test_a_schema_keeps_its_rows_in_any_form(prepared, rows, has_history):
+    schema = f"{TABLE.format('copies')}; {EVENTS.replace('amount UInt64', 'name String')}; {rows}"
+    files = [ADD] * has_history + [f"{ADD}; TRUNCATE TABLE copies"]
+    assert rows_of(prepared(*files, schema=schema)).items() >= {"events": 1, "copies": 3}.items()
+
+
 def test_a_stated_result_gets_no_further_rows(prepared):
     schema = f"{EVENTS}; {TABLE.format('copies')}; INSERT INTO events VALUES (1, 2)"
     assert rows_of(prepared(VIEW, schema=schema)).keys() == {"events", "copies"}

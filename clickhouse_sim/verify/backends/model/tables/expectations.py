@@ -39,14 +39,15 @@ def read_stated(cluster: ThrowawayCluster, options: Options, tables: Tables, fir
     """See `stated.read_stated`."""
     if first is None:
         check_options(options)
-    return stated.read_stated(_Reader(cluster, tables), options, tables, first)
+    return stated.read_stated(_Reader(cluster, tables, options.database), options, tables, first)
 
 
 class _Reader:
     """See `stated.Reader`."""
 
-    def __init__(self, cluster: ThrowawayCluster, tables: Tables) -> None:
+    def __init__(self, cluster: ThrowawayCluster, tables: Tables, database: str) -> None:
         self._cluster = cluster
+        self._database = database
         self._tables = tables
         self._first = next(iter(cluster.urls))
         self.read: set[str] = set()
@@ -96,7 +97,9 @@ class _Reader:
         return list(self._sources)
 
     def values(self, sql: str, replica: str) -> list[object]:
-        return [value for row in _query(sql).result(self._sources[replica]).answer().rows for value in row]
+        return [
+            value for row in _query(sql, self._database).result(self._sources[replica]).answer().rows for value in row
+        ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,9 +166,9 @@ class _Settled:
         return [each.scan(name, columns, (), None) for each in sources]
 
 
-def _query(sql: str) -> Query:
+def _query(sql: str, database: str = "") -> Query:
     """Raises ClickHouseError."""
-    match [step for parsed in parse_script(sql, Context()) for step in parsed.steps]:
+    match [step for parsed in parse_script(sql, Context(database or "default")) for step in parsed.steps]:
         case [Query() as query]:
             return query
     raise BadArguments(stated.ONE_SELECT)
