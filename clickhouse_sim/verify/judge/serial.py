@@ -131,6 +131,35 @@ def unreached_tables(table: str, clean: Observation, serial: Sequence[Observatio
     return [name for name in wanted if name not in reached]
 
 
+def handed_over(table: str, clean: Observation) -> list[str]:
+    """Return the tables that keep their rows while a view to them is dropped, and that a view feeds again."""
+    statements, initial, final = clean.history.statements, clean.history.initial, clean.tables.definitions
+    targets = []
+    for view in views_in(initial):
+        is_dropped = any(sent.empties(view.name) for sent in statements)
+        is_kept = not any(
+            sent.empties(view.target) or (sent.is_swap and sent.names(view.target)) for sent in statements
+        )
+        is_fed_again = any(other.source == view.source and other.target == view.target for other in views_in(final))
+        if is_dropped and is_kept and is_fed_again and table in upstream(view.source, initial):
+            targets.append(clean.tables.shown(view.target))
+    return [target for target in dict.fromkeys(targets) if target in clean.tables.contents]
+
+
+def changed_in_all(clean: Observation, serial: Sequence[Observation], keys: Keys) -> set[str]:
+    """Return the tables that the live rows change, whether they come before the migration or after it."""
+    return set.intersection(
+        *({found.table for found in differences(clean.tables, run.tables, keys)} for run in serial)
+    )
+
+
+def without_common_row(table: str, target: str) -> Judgement:
+    why = (
+        f"No live row for {table} passes both the old and the new view to {target}, so a loss between would not show."
+    )
+    return inconclusive(LIVE_ROWS, why, f"Give a row that passes both filters with --live {table}=FILE.")
+
+
 def without_effect(live: LiveRows, unreached: str) -> Judgement:
     row = abbreviated(", ".join(f"{name}={value}" for name, value in zip(live.types, live.rows[0], strict=True)))
     why = f"The live rows for {live.table}, such as {row}, do not change {unreached}. Their loss would not show."

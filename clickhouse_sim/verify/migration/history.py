@@ -163,7 +163,7 @@ class Replay:
         sources = {view.source for each in definitions.values() for view in each}
         written = [table for table in _storing(definitions) if table not in entrances]
         nulls = [table for table in definitions if _engine(definitions, table) == "Null" and table in sources]
-        read = with_readers(definitions, (found.statement.tree for found in map(named, new) if found.statement))
+        read = with_readers(definitions, [found.statement.tree for found in map(named, new) if found.statement])
         had_rows = any(map(self._has_rows, written))
         for table in (*entrances, *(() if had_rows else nulls), *written):
             if table.partition(".")[2] in copied_into or (table not in nulls and self._has_rows(table)):

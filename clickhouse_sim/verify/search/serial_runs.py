@@ -19,11 +19,14 @@ from clickhouse_sim.verify.injection.live_writer import changeable_columns, made
 from clickhouse_sim.verify.judge.judgement import Judgement, inconclusive, judge_stated
 from clickhouse_sim.verify.judge.serial import (
     LIVE_ROWS,
+    changed_in_all,
     disconnected_view,
+    handed_over,
     judge_serially,
     judge_usable,
     replaced_totals,
     unreached_tables,
+    without_common_row,
     without_effect,
 )
 from clickhouse_sim.verify.judge.tables.comparison import Keys, differences
@@ -111,6 +114,17 @@ class SerialRuns:
             yield runs[-1], without_effect(self.live[table], unreached[0])
         elif replaced := replaced_totals(table, clean, runs, self._keys):
             yield runs[-1], replaced
+        elif target := self._target_without_common_row(cell, observe):
+            yield runs[-1], without_common_row(table, target)
+
+    def _target_without_common_row(self, cell: Injection, observe: Observe) -> str:
+        """Return a table whose old and new view pass only different live rows. Each may then rightly miss it."""
+        targets = handed_over(cell.table, self._clean)
+        for row in range(1, len(self.live[cell.table].rows) + 1):
+            if targets:
+                changed = changed_in_all(self._clean, self._around(cell, row, observe), self._keys)
+                targets = [target for target in targets if target not in changed]
+        return targets[0] if targets else ""
 
     def _find_effective_rows(self, cell: Injection, observe: Observe) -> None:
         """Try a new value in each further column while a view's target stays the same, as with `uniqState(user)`."""

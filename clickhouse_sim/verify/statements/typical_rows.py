@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import zlib
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -88,18 +88,27 @@ def retyped_columns(table: str, before: Definitions, after: Definitions) -> set[
     return {name for name in old.keys() & new.keys() if old[name] != new[name]}
 
 
-def with_readers(definitions: Definitions, statements: Iterable[Node]) -> Definitions:
-    """Add a view for each query and mutation in the statements, so that typical rows also meet their conditions."""
-    extended = dict(definitions)
+def with_readers(definitions: Definitions, statements: Sequence[Node]) -> Definitions:
+    """Add a view for each query and mutation in the statements, so that typical rows also meet their conditions.
+
+    Only a row that passes both an old view and a new one is missed between the two, so each such pair gets one too.
+    """
+    named = {name_at(tree, "table") for tree in statements}
+    views = [view for each in definitions.values() for view in each if view.name.partition(".")[2] in named]
+    readers: list[tuple[str, Node]] = []
     for tree in statements:
         for node in (tree, *children(tree, "command_list")):
+            query, read = _as_query(node), {name_at(tree, "table")}
             if "select" in node:
                 query, read = node["select"], {name.table for name in possible_tables(node["select"], "")}
-            else:
-                query, read = _as_query(node), {name_at(tree, "table")}
-            for table in (name for name in definitions if query and name.partition(".")[2] in read):
-                name, view = f".{len(extended)}", {"type": "CreateQuery", "database": "", "select": query}
-                extended[name] = Counter([Definition(name, json.dumps(view), "", source=table)])
+            readers += [(table, query) for table in definitions if query and table.partition(".")[2] in read]
+    for table, query in list(readers):
+        pairs = ([_tree(view)["select"], query] for view in views if view.source == table)
+        readers += [(table, {"type": "ExpressionList", "children": pair}) for pair in pairs]
+    extended = dict(definitions)
+    for number, (table, query) in enumerate(readers):
+        tree = {"type": "CreateQuery", "database": "", "select": query}
+        extended[f".{number}"] = Counter([Definition(f".{number}", json.dumps(tree), "", source=table)])
     return extended
 
 

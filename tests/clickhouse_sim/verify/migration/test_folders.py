@@ -103,6 +103,21 @@ def test_a_view_may_be_dropped_in_one_file_and_created_in_the_next(migrate):
     assert failures(result)[0]["location"].endswith("2_m.sql:2")
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ("id = 70", "amount = 80", ("lost", "recreated-view")),
+        ("id = 70", "1", ("lost", "recreated-view")),
+        ("amount = 80", "amount = 90", ("inconclusive", "live-rows")),
+        ("cityHash64(id) = 1", "amount = 80", ("inconclusive", "live-rows")),
+    ],
+)
+def test_only_a_row_that_passes_the_old_and_the_new_view_shows_a_loss(migrate, old, new, expected):
+    tables = EVENTS.replace("ORDER BY id", "ORDER BY tuple()") + TABLE.format("copies").replace("BY id", "BY tuple()")
+    view = "CREATE MATERIALIZED VIEW mv TO copies AS SELECT * FROM events WHERE "
+    assert finding(migrate("--fail-fast", tables + view + old, f"DROP VIEW IF EXISTS mv; {view}{new}")) == expected
+
+
 def test_two_new_views_into_one_table_may_begin_one_after_the_other(migrate):
     view = "CREATE MATERIALIZED VIEW IF NOT EXISTS v{0} TO copies AS SELECT id, {0} AS amount FROM events;"
     assert finding(migrate("", EVENTS + TABLE.format("copies"), view.format(1) + view.format(2))) == PASSED
