@@ -90,6 +90,8 @@ def _state_before(
         replay.apply_history([each for each in needed if each.path != options.schema])
         replay.apply_schema(rows, may_wait=False)
     statements = replay.as_definitions(seeds) if has_history else replay.as_applied()
+    if options.against:  # verify could not undo a GRANT or CREATE USER there
+        statements = [sql for sql in statements if is_about_table(sql) or named(sql).statement]
     if is_result_stated:  # further rows would make it untrue
         return statements
     return [*statements, *replay.fill(seeds)]
