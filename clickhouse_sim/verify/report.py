@@ -84,6 +84,8 @@ class TableChange:
     is_same: bool = False
     dropped_columns: tuple[str, ...] = ()
     lacks: int = 0
+    unfed_from: tuple[str, ...] = ()  # the tables whose new rows no longer reach it through a view
+    renamed_to: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,11 +10,13 @@ from pathlib import Path
 from clickhouse_sim.sql.text.lexer import tokens
 from clickhouse_sim.sql.text.script import StatementText, split_script
 from clickhouse_sim.sql.text.sections import up_sections, without_down_sections
+from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.reading.inputs import as_usage_error, schema_text
 
 _VARIABLE = re.compile(
     r"\$\{(?P<shell>[A-Za-z_][\w.]*)(?::?-(?P<default>[^{}]*))?\}|\{\{-?\s*\.?(?P<template>[A-Za-z_][\w.]*)\s*-?\}\}"
 )
+_TEMPLATE_CODE = re.compile(r"\{\{-?\s*(if|else|end|range|with|template)\b|\{%-?\s*(if|for|set|include)\s")
 # A variable without a value becomes a name, so that the rest of its file can still be read.
 _UNSET = re.compile(r"chsim_unset_(\d+)_")
 
@@ -57,6 +59,12 @@ def statements_in(text: str, path: Path, variables: Mapping[str, str]) -> list[F
     statements = []
     with as_usage_error(str(path)):
         for number, section in enumerate(up_sections(text)):
+            if code := _TEMPLATE_CODE.search(section):
+                line = section.count("\n", 0, code.start()) + 1
+                raise BadOptions(
+                    f"{path}:{line} has the template code {code[0].strip()}, and verify fills in only variables. "
+                    "Render the files into another folder first, and verify that with --latest N"
+                )
             for line, each in _with_lines(_VARIABLE.sub(value, section)):
                 words = (token[0] for token in tokens(each.with_data)) if _UNSET.search(each.with_data) else ()
                 names = tuple(unset[int(index)] for word in words for index in _UNSET.findall(word))

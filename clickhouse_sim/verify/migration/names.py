@@ -58,7 +58,7 @@ def named(sql: str) -> Named:
     forwarded = set(_engine_tables(tree))
     inputs = {*looked_up, *forwarded, *_dictionary_sources(nodes)} - {""}
     targets = (target.get("table_name", "") for target in tree.get("targets", {}).get("targets", ()))
-    outputs = {*targets, *forwarded} - {""}
+    outputs = {*targets, *forwarded, *_path_names(tree)} - {""}
     changes_query = any(command["command_type"] == "MODIFY_QUERY" for command in statement.alterations)
     if tree.get("is_materialized_view") or changes_query:
         inputs |= statement.facts.table_names - subjects
@@ -132,6 +132,16 @@ def _engine_tables(tree: Node) -> Iterator[str]:
     for engine in engines_in(tree):
         if (place := _TABLE_ARGUMENTS.get(engine["name"])) is not None:
             yield from map(_last_part, children(engine, "arguments")[place : place + 1])
+
+
+def _path_names(tree: Node) -> Iterator[str]:
+    """Yield the last word of a replicated table's path. A table with the same path would be its replica."""
+    for engine in engines_in(tree):
+        arguments = children(engine, "arguments") if engine["name"].startswith("Replicated") else []
+        path = (string_of(arguments[0]) or "") if arguments else ""
+        if tree.get("table") and "{uuid}" not in path:
+            words = path.replace("{table}", tree["table"]).split("/")
+            yield from [word for word in words if word and "{" not in word][-1:]
 
 
 def _dictionary_sources(nodes: Iterable[Node]) -> Iterator[str]:

@@ -6,6 +6,7 @@ Each finding and gap begins with `path:line:`, so that an editor or a CI system 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 from clickhouse_sim.verify.coverage import BUDGET, GAPS, NOT_RUN, NOT_SELECTED, Verdict
@@ -21,8 +22,12 @@ def migration_lines(report: Report, migration: Migration, *, verbose: bool = Fal
     """Yield the files, what became of each table's rows, each finding and gap, and the verdict."""
     yield _headline(report, migration)
     yield from _table_lines(report.changes)
+    remedies: set[str] = set()
     for run in _findings(report):
         yield ""
+        if run.cause and run.cause.remedy in remedies:  # one remedy covers all statements
+            run = replace(run, cause=replace(run.cause, remedy="As above."))
+        remedies.add(run.cause.remedy if run.cause else "")
         yield from finding_lines(run, verbose=verbose)
     if not report.passed:
         yield ""
@@ -78,7 +83,9 @@ def _headline(report: Report, migration: Migration) -> str:
 
 
 def _table_lines(changes: list[TableChange]) -> Iterator[str]:
-    unchanged = [each for each in changes if each.is_same and not (each.dropped_columns or each.lacks)]
+    unchanged = [
+        each for each in changes if each.is_same and not (each.dropped_columns or each.lacks or each.unfed_from)
+    ]
     if len(unchanged) > _UNCHANGED_TABLES:
         changes = [each for each in changes if each not in unchanged]
     names = [each.table.removeprefix("default.") for each in changes]
@@ -89,6 +96,8 @@ def _table_lines(changes: list[TableChange]) -> Iterator[str]:
 
 
 def _fate(change: TableChange) -> str:
+    if change.renamed_to:
+        return f"renamed to {change.renamed_to.removeprefix('default.')}"
     if change.after is None:
         return f"dropped, with {counted(change.before or 0, 'row')}"
     text = counted(change.after, "row")
@@ -102,6 +111,8 @@ def _fate(change: TableChange) -> str:
         text += f", {change.before:,} before"
     if change.dropped_columns:
         text += f"; dropped with their values: {', '.join(change.dropped_columns)}"
+    if change.unfed_from:
+        text += f"; it no longer gets the new rows of {listed(change.unfed_from)}"
     if change.lacks:
         text += f"; it lacks {counted(change.lacks, 'row')} that its views would make of the older rows"
     return text

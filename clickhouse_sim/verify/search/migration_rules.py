@@ -5,7 +5,8 @@ Two rules hold only where they held before. That takes a reset, so it is asked o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from clickhouse_sim.verify.backends import Backend
@@ -13,7 +14,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.judge.judgement import Judgement, inconclusive
 from clickhouse_sim.verify.judge.rules import inserts, targets, view_results
-from clickhouse_sim.verify.judge.rules.changes import table_changes
+from clickhouse_sim.verify.judge.rules.changes import lost_columns, table_changes
 from clickhouse_sim.verify.judge.rules.merges import merged_tables
 from clickhouse_sim.verify.judge.rules.migration import Migration, definition_of, views_into
 from clickhouse_sim.verify.judge.rules.servers import unequal_servers
@@ -41,7 +42,7 @@ def check_migration(
     migration = Migration(run, run.history.before, script)
     before, after = migration.before, migration.after
     merges = dict(merged_tables(migration))
-    judgements = [*unequal_servers(migration), *merges.values()]
+    judgements = [*unequal_servers(migration), *merges.values(), *_unfilled_columns(backend, migration)]
     rebuilt, failed = _rebuild(backend, targets.targets_to_rebuild(migration), after, migration)
     wrong = {
         table: rows
@@ -71,6 +72,23 @@ def check_migration(
     ]
     lacking = {table: each.lacks for table, each in rebuilt.items()}
     return Checked(judgements, list(table_changes(migration, lacking)), frozenset(merges))
+
+
+def _unfilled_columns(backend: Backend, migration: Migration) -> Iterator[Judgement]:
+    """Yield a finding for each renamed column of a target that a view still fills under its old name."""
+    before, after = migration.before, migration.after
+    for table in before.contents.keys() & after.contents.keys():
+        lost = lost_columns(before.contents[table], after.contents[table])
+        renamed = {old: new for old, new in lost.items() if new}
+        for view in views_into(table, after) if renamed else ():
+            server = next(server for server, objects in after.objects.items() if view.name in objects)
+            with suppress(ClickHouseError):  # a view that cannot run breaks the rule about inserts
+                given = {
+                    row[0] for row in backend.query(server, f"DESCRIBE ({view_results.without_cut_off(view, ())})")
+                }
+                for old, new in renamed.items():
+                    if old in given and new not in given:
+                        yield targets.unfilled_column(view, old, new, migration)
 
 
 def _rebuild(

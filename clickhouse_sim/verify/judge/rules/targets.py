@@ -13,7 +13,7 @@ from itertools import islice
 
 from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.history.statements import Statement
-from clickhouse_sim.verify.history.tables import Contents, Rows, Tables
+from clickhouse_sim.verify.history.tables import Contents, Definition, Rows, Tables
 from clickhouse_sim.verify.judge.judgement import Judgement
 from clickhouse_sim.verify.judge.rules.migration import (
     Migration,
@@ -260,3 +260,17 @@ def _as_the_view(blamed: Statement | None) -> str:
     if blamed and blamed.is_insert:
         remedy += " INSERT matches columns by position, so list them after the table's name, in the SELECT's order."
     return remedy
+
+
+def unfilled_column(view: Definition, old: str, new: str, migration: Migration) -> Judgement:
+    """A view fills its target by name, and ClickHouse ignores a column that the target lacks."""
+    change = migration.last_change([view.target])
+    why = (
+        f"{view.name} still gives `{old}`, which {view.target} now calls `{new}`. Every later insert leaves that "
+        "column at its default, without an error."
+    )
+    remedy = (
+        f"Afterwards, select it AS {new}, with MODIFY QUERY on {view.name}. During the migration, pause the writers "
+        f"of {view.source}, and state that with --live none."
+    )
+    return Judgement(Verdict.WRONG, Cause("unfilled-column", why, remedy, statement=change.number if change else 0))

@@ -93,6 +93,8 @@ def _with_changed_views(clean: Observation) -> set[str]:
     for statement in clean.history.statements:  # RENAME disconnects the views of a table, and EXCHANGE does not
         renamed = {old for old, _, is_exchange in statement.renames() if not is_exchange}
         changed.update(view.source for view in before.values() if view.source in renamed)
+        if "RENAME_COLUMN" in statement.facts.actions:  # a view fills its target by name
+            changed.update(view.source for view in before.values() if statement.names(view.target))
     return changed | (new - (loaded_tables(clean) - copied_tables(clean)))
 
 

@@ -106,7 +106,15 @@ def test_the_file_of_schema_may_be_in_the_folder(tmp_path):
     assert [path.name for path in select(tmp_path, schema=tmp_path / "base.sql", latest=9).new] == ["1_a.sql"]
 
 
-@pytest.mark.parametrize(("text", "message"), [("-- nothing", "has no statements"), ("\nSELECT 'a", "at line 2")])
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("-- nothing", "has no statements"),
+        ("\nSELECT 'a", "at line 2"),
+        ("\nSELECT {{if .A}}1{{end}}", "m.sql:2 has the template"),
+        ("{% if a %}SELECT 1{% endif %}", "template code"),
+    ],
+)
 def test_a_file_without_whole_statements_is_refused(tmp_path, text, message):
     with pytest.raises(BadOptions, match=message):
         select(write(tmp_path, **{"m.sql": text}) / "m.sql")

@@ -118,6 +118,66 @@ def test_only_a_row_that_passes_the_old_and_the_new_view_shows_a_loss(migrate, o
     assert finding(migrate("--fail-fast", tables + view + old, f"DROP VIEW IF EXISTS mv; {view}{new}")) == expected
 
 
+COPIES = f"{EVENTS} {TABLE.format('copies')} CREATE MATERIALIZED VIEW mv TO copies AS SELECT id, amount FROM events;"
+RENAME = "ALTER TABLE copies RENAME COLUMN IF EXISTS amount TO gross;"
+FOLLOW = "ALTER TABLE mv MODIFY QUERY SELECT id, amount AS gross FROM events;"
+SWAP = f"""{TABLE.format("new").replace("amount", "gross")} INSERT INTO new SELECT * FROM copies;
+EXCHANGE TABLES new AND copies;"""
+
+
+@pytest.mark.parametrize(
+    ("new", "options", "expected"),
+    [
+        (RENAME, "--live none", ("wrong rows", "unfilled-column")),
+        (SWAP, "--live none", ("wrong rows", "unfilled-column")),
+        (RENAME + FOLLOW, "", ("wrong rows", "live-insert")),
+        (RENAME + FOLLOW, "--live none", PASSED),
+        (
+            "ALTER TABLE events ADD COLUMN note String; ALTER TABLE copies ADD COLUMN note String",
+            "--runner atlas",
+            PASSED,
+        ),
+    ],
+)
+def test_a_view_must_follow_a_renamed_column_of_its_target(migrate, new, options, expected):
+    assert finding(migrate(f"--fail-fast {options}", COPIES, new)) == expected
+
+
+@pytest.mark.parametrize(
+    ("new", "line"),
+    [
+        ("DROP VIEW IF EXISTS mv", r"copies +3 rows, as before; it no longer gets the new rows of default\.events"),
+        ("DROP VIEW IF EXISTS mv; RENAME TABLE IF EXISTS copies TO archive", r"copies +renamed to archive"),
+    ],
+)
+def test_the_report_shows_a_dropped_view_and_a_new_name(migrate, tmp_path, new, line):
+    migrate("--faults lag", COPIES, new)
+    assert re.search(line, invoke(tmp_path).stdout)
+
+
+@pytest.mark.parametrize(
+    ("old", "between", "new"),
+    [
+        ("/{shard}/events", "", "/{shard}/events"),
+        ("/{database}/{table}", "", "/default/events"),
+        ("/shops", "", "/{table}"),
+        ("/{table}", "RENAME TABLE events TO other ON CLUSTER main", "/events"),
+    ],
+)
+def test_a_new_table_cannot_take_the_path_of_another(migrate, old, between, new):
+    table = (
+        "CREATE TABLE {} ON CLUSTER main (id UInt8) ENGINE = ReplicatedMergeTree('{}', '{{replica}}') ORDER BY id;"
+    )
+    result = migrate("--runner atlas", table.format("events", old) + between, table.format("shops", new))
+    assert "REPLICA_ALREADY_EXISTS" in failures(result)[0]["cause"]["explanation"]
+
+
+def test_a_remedy_names_the_cluster_of_the_history(migrate):
+    history = EVENTS.replace("events", "events ON CLUSTER main").replace("= ", "= Replicated")
+    result = migrate("", history, "CREATE VIEW IF NOT EXISTS recent AS SELECT * FROM events")
+    assert "ON CLUSTER main" in failures(result)[0]["cause"]["remedy"]
+
+
 def test_two_new_views_into_one_table_may_begin_one_after_the_other(migrate):
     view = "CREATE MATERIALIZED VIEW IF NOT EXISTS v{0} TO copies AS SELECT id, {0} AS amount FROM events;"
     assert finding(migrate("", EVENTS + TABLE.format("copies"), view.format(1) + view.format(2))) == PASSED

@@ -54,6 +54,7 @@ class Migration:
         self.clean = clean
         self.runner = files.runner
         self._steps = files.steps
+        self._cluster = files.cluster
         self.statements = [sent for sent in clean.history.statements if not (sent.error or sent.is_of_other_client)]
         self._options = options
 
@@ -115,7 +116,7 @@ class Migration:
     def cluster(self) -> str:
         """The migration's own cluster as SQL, or else the usual one, which a single server lacks."""
         usual = on_cluster(self.clean).removeprefix(" ON CLUSTER ")
-        own = next(filter(None, (self.tree(sent).get("cluster") for sent in self.statements)), "")
+        own = next(filter(None, (self.tree(sent).get("cluster") for sent in self.statements)), self._cluster)
         if not own:
             return usual
         return own if own.isidentifier() else string_literal(own)
