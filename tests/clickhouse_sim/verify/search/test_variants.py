@@ -323,6 +323,10 @@ def refused_rewrite(history, conditions):
     read.is_rewritten, read.error, read.refusal = True, "SYNTAX_ERROR", "Syntax error"
 
 
+def repeated_file(history, conditions):
+    history.could_resume = True
+
+
 # For each variant, a fault and a run that call for it.
 CALLS = {
     "busy-machine": ("proxy-502", unseen),
@@ -333,6 +337,7 @@ CALLS = {
     "long-backoff": ("proxy-502", not_retried),
     "cold-start": ("proxy-502", resumed),
     "later-stop": ("proxy-502", nothing),
+    "resumed-file": ("proxy-502", repeated_file),
     "more-lag": ("proxy-502", reads_elsewhere),
     "half-done-mutation": ("proxy-502", kills_mutation),
     "no-lag": ("proxy-502", stale),
