@@ -15,6 +15,8 @@ from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, ProxyError
 from tests.clickhouse_sim.verify.constructed import ClientTimeout, verified
 
+pytestmark = pytest.mark.slow
+
 BATCHES = [[1, 2], [3, 4], [5, 6]]
 CLOSED = "closed"
 OF_ANY_STATEMENT = [CLOSED, 159, 202, 241, 394, 473, 502, 503, 504]
