@@ -46,9 +46,10 @@ def test_each_convention_gives_the_same_statements(runner):
 
 @pytest.mark.parametrize("marker", ["-- +goose Down", "-- migrate:down", "-- +migrate Down"])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_down_section_is_left_out_of_a_migration_and_of_a_schema(tmp_path, marker, encoding):
+@pytest.mark.parametrize("newline", ["\r\n", "\r"])
+def test_a_down_section_is_left_out_of_a_migration_and_of_a_schema(tmp_path, marker, encoding, newline):
     text = f"-- up; first\r\nDROP VIEW v;\r\nINSERT INTO t VALUES (';');\r\n{marker}\r\nDROP TABLE t;\r\n"
-    (path := tmp_path / "m.sql").write_bytes(text.encode(encoding))
+    (path := tmp_path / "m.sql").write_bytes(text.replace("\r\n", newline).encode(encoding))
     statements = [(each.line, each.text.with_data) for each in select(path).new[path]]
     assert statements == [(2, "DROP VIEW v"), (3, "INSERT INTO t VALUES (';')")]
     assert "DROP TABLE" not in read_schema(path, {})
