@@ -381,4 +381,4 @@ try: once(COPY)
 except OSError: run('OPTIMIZE TABLE stage FINAL'); run(COPY)"""
     result = verify("--faults lost-response --position 3 --replicas 1", program, STAGING)
     assert finding(result) == ("duplicated", "rebuilt-batch")
-    assert "as it does if its source has other parts" in result.stdout
+    assert "as it does if it reads other parts" in result.stdout

@@ -163,7 +163,7 @@ def test_a_neighbour_that_is_right_on_all_passes(verify, settings, schema):
     [
         "CREATE TABLE IF NOT EXISTS other (id UInt64) ENGINE = ReplicatedMergeTree('/o', '{replica}') ORDER BY id",
         "CREATE TABLE IF NOT EXISTS other (id UInt64) ENGINE = MergeTree ORDER BY id SETTINGS index_granularity = 9",
-        "ALTER TABLE events MODIFY SETTING replicated_deduplication_window = 1000",
+        "ALTER TABLE events ON CLUSTER default MODIFY SETTING replicated_deduplication_window = 1000",
     ],
 )
 def test_the_old_defaults_of_a_table_are_no_other_definition(verify, releases, create):

@@ -294,9 +294,9 @@ def test_the_report_has_the_rows_of_each_table(migrate):
     )
     changes = migrate(EVENTS + NAMED, migration, "--replicas 1")["changes"]
     assert [tuple(change.values()) for change in changes] == [
-        ("default.events", 3, 3, True, ["tag"], 0),
-        ("default.names", 2, None, False, [], 0),
-        ("default.totals", None, 1, False, [], 1),
+        ("default.events", 3, 3, True, ["tag"], 0, [], ""),
+        ("default.names", 2, None, False, [], 0, [], ""),
+        ("default.totals", None, 1, False, [], 1, [], ""),
     ]
 
 

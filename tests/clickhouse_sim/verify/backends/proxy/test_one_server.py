@@ -45,7 +45,7 @@ def test_every_read_of_a_replicated_table_counts(verify, current, name):
     program, schema = READS[name]
     (run,) = failures(verify(f"{current.one} {ONE_FAULT}", HTTP + program, schema))
     assert run["gap"] == "needs-model"
-    assert "reads the replicated table" in run["cause"]["explanation"]
+    assert "with one server no read can be stale" in run["cause"]["explanation"]
 
 
 @pytest.mark.slow
