@@ -25,7 +25,7 @@ from replica.storage.runtime.environment import OtherTables, Snapshot
 _KEPT_BLOCK_BYTES = 2**17
 _ENTRY_BYTES = 2**14  # a guess for the texts and schemas
 _RESULTS = Memo[pa.Table](2**23)
-_UNFLAGGED = ("sleep", "grouparraysample")  # system.functions does not tell that these differ from the repeatable
+_UNFLAGGED = ("sleep", "grouparraysample")  # system.functions does not show that these differ from the repeatable
 
 
 class ViewEngine:

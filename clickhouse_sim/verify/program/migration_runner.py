@@ -1,6 +1,6 @@
 """Send the statements of a JSON file in order, and exit at the first error. `--migration` runs this as its program.
 
-It starts many times, so it imports only the standard library. `recovery.py` tells it where to begin.
+It starts many times, so it imports only the standard library. `recovery.py` chooses where it begins.
 """
 
 import json

@@ -80,7 +80,9 @@ def _unfilled_columns(backend: Backend, migration: Migration) -> Iterator[Judgem
     for table in before.contents.keys() & after.contents.keys():
         lost = lost_columns(before.contents[table], after.contents[table])
         renamed = {old: new for old, new in lost.items() if new}
-        for view in views_into(table, after) if renamed else ():
+        if not renamed:
+            continue
+        for view in views_into(table, after):
             server = next(server for server, objects in after.objects.items() if view.name in objects)
             with suppress(ClickHouseError):  # a view that cannot run breaks the rule about inserts
                 given = {

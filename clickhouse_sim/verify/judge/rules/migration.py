@@ -1,4 +1,4 @@
-"""Tell a migration from a loader, and follow the rows that it moves."""
+"""Distinguish a migration from a loader, and follow the rows that it moves."""
 
 from __future__ import annotations
 

@@ -116,7 +116,9 @@ def unrepeatable_columns(view: Definition) -> set[str]:
 def arbitrary_columns(target: Definition, views: Sequence[Definition], roles: Roles) -> set[str]:
     """Return the columns whose value for a group depends on the order of its rows."""
     names = {name for view in views for name in _aliases(view, _depends_on_order)}
-    for column in _declared(target) if roles.sums else ():
+    if not roles.sums:
+        return names.difference(roles.key)
+    for column in _declared(target):
         is_state = column["data_type"]["name"].endswith("AggregateFunction")
         function = children(column["data_type"], "arguments")[0].get("name", "") if is_state else ""
         if _BY_ORDER.match(function) or not (is_state or column["name"] in roles.totals):
