@@ -254,5 +254,7 @@ def replica_znodes(definition: CreateTable, macros: dict[str, str], *, is_stored
         "table": definition.table,
         "uuid": definition.uuid,
     }
-    table = TableZnodes(checked_table_path(expanded(definition.zookeeper_path, values, is_stored=is_stored)))
+    path = expanded(definition.zookeeper_path, values, is_stored=is_stored)
+    # A path may name the default coordinator, and end with a slash (ZooKeeper.cpp, `extractZooKeeperPath`).
+    table = TableZnodes(checked_table_path(path.removeprefix("default:").removesuffix("/")))
     return table.replica(checked_replica_name(expanded(definition.replica_name, values, is_stored=is_stored)))
