@@ -11,6 +11,7 @@ from clickhouse_sim.verify.history.statements import History, Hit
 from clickhouse_sim.verify.history.tables import Stated, Tables
 from clickhouse_sim.verify.report import Cause
 from replica.api.errors import ClickHouseError
+from replica.protocol.quoting import string_literal
 from replica.protocol.topology import Topology
 
 
@@ -75,6 +76,14 @@ class Observation:
     @property
     def is_cloud(self) -> bool:
         return self.topology.configured.is_cloud
+
+    def cluster_in_sql(self, own: str = "") -> str:
+        """Return the user's own cluster as a remedy names it, or else the usual one, which a single server lacks."""
+        if own:
+            return own if own.isidentifier() else string_literal(own)
+        if len(self.topology.servers) == 1:
+            return ""
+        return "default" if self.is_cloud else "'{cluster}'"
 
     @property
     def has_replicas(self) -> bool:

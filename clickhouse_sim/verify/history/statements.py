@@ -220,7 +220,11 @@ class Statement:
     @property
     def is_mutation(self) -> bool:
         """True for an UPDATE or DELETE of stored rows."""
-        return not self.facts.actions.isdisjoint(("Update", "UPDATE", "Delete", "DELETE"))
+        return self.is_update or not self.facts.actions.isdisjoint(("Delete", "DELETE"))
+
+    @property
+    def is_update(self) -> bool:
+        return not self.facts.actions.isdisjoint(("Update", "UPDATE"))
 
     @property
     def removes_nothing(self) -> bool:

@@ -211,7 +211,7 @@ def _applied(seen: Observation, ignored: set[str]) -> Counter[str]:
     applied = Counter(rows=total_rows(part for table, part in stored if seen.tables.shown(table) not in ignored))
     for statement in seen.history.statements:
         changes = sum(isinstance(command, Mutate | PartitionCommand | RenameTable) for command in statement.commands)
-        applied["updates" if statement.facts.actions & {"Update", "UPDATE"} else "others"] += changes
+        applied["updates" if statement.is_update else "others"] += changes
     return applied
 
 

@@ -26,7 +26,7 @@ from clickhouse_sim.verify.judge.causes.losses import (
     with_safe_retry,
 )
 from clickhouse_sim.verify.judge.causes.migration.remedy import with_migration_remedy
-from clickhouse_sim.verify.judge.causes.migration.statements import Migration
+from clickhouse_sim.verify.judge.causes.migration.statements import AppliedMigration
 from clickhouse_sim.verify.judge.causes.other_clients import other_cause
 from clickhouse_sim.verify.judge.causes.rare_faults import (
     interrupted_program,
@@ -79,7 +79,7 @@ def cause_of(
     """Return a cause unless the run is right. If the `options` name a migration, the remedy is one for its SQL."""
     cause = _best_cause(seen, clean, judgement)
     if cause and options and options.script:
-        return with_migration_remedy(cause, Migration(clean, options.script, options), judgement)
+        return with_migration_remedy(cause, AppliedMigration(clean, options.script, options), judgement)
     return cause
 
 

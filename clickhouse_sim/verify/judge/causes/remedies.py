@@ -73,14 +73,13 @@ def _varying_columns(seen: Observation, clean: Observation, table: str) -> set[s
 
 def on_cluster(seen: Observation) -> str:
     """Return the clause with a leading space, or nothing for a single server."""
-    if len(seen.topology.servers) == 1:
-        return ""
-    return " ON CLUSTER default" if seen.is_cloud else " ON CLUSTER '{cluster}'"
+    cluster = seen.cluster_in_sql()
+    return f" ON CLUSTER {cluster}" if cluster else ""
 
 
 def on_all_servers(seen: Observation, table: str) -> str:
     """Return what to select from, to read a system table of every server."""
-    cluster = on_cluster(seen).removeprefix(" ON CLUSTER ")
+    cluster = seen.cluster_in_sql()
     return f"clusterAllReplicas({cluster}, {table})" if cluster else table
 
 

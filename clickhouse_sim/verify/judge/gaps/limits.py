@@ -163,9 +163,8 @@ def _unmatched_statement(clean: Observation) -> Cause | None:
         named = {clean.tables.shown(".".join(name)) for name in statement.facts.tables}
         copies_nothing = statement.is_insert and bool(read) and named.isdisjoint(filled)
         updated = [table for table in named & earlier.keys() if statement.mutates(table)]
-        is_update = not statement.facts.actions.isdisjoint(("Update", "UPDATE"))
         is_same = all(_is_same(earlier[table], clean.tables.contents.get(table)) for table in updated)
-        if copies_nothing or (is_update and updated and is_same):
+        if copies_nothing or (statement.is_update and updated and is_same):
             why = f"No row was changed by {statement.label}, so its effect was not tested."
             remedy = "Put an INSERT of a row that it selects into a file, and add --schema FILE."
             return Cause("no-rows", why, remedy, statement=statement.number)

@@ -47,7 +47,7 @@ def merged_tables(migration: Migration) -> Iterator[tuple[str, Judgement]]:
             continue
         blamed = copies[-1] if copies else migration.last_change([name])
         number, kept, given = blamed.number if blamed else 0, contents.rows.total(), _given(earlier, contents, copies)
-        columns = listed(dropped) if dropped else "a column that tells them apart"
+        columns = listed(dropped) if dropped else "a column in which they differ"
         remedy = (
             f"Add {columns} to the ORDER BY of {name}. If the rows are meant to merge, state the right result with "
             f"--assert or --expect on {name}."

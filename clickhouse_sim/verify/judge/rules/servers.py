@@ -16,7 +16,6 @@ from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.statements.description import destinations
 from replica.definition.sql_engine.syntax import string_of
 from replica.protocol.plurals import listed
-from replica.protocol.quoting import string_literal
 
 _PER_SERVER = "per-server"
 
@@ -97,8 +96,8 @@ def _local_ddl(unequal: dict[str, tuple[str, list[str]]], migration: Migration) 
         why += f" The servers also differ in {listed(further)}."
     local = _local_statements(unequal, migration)
     if local:
-        clause = f"ON CLUSTER {_cluster(migration)}"
-        remedy = f"Add {clause} to {listed([statement.label for statement in local], len(local))}."
+        cluster = migration.run.cluster_in_sql(migration.script.cluster if migration.script else "")
+        remedy = f"Add ON CLUSTER {cluster} to {listed([statement.label for statement in local], len(local))}."
     else:
         remedy = "Name a cluster that has all these servers, and use no value that differs between them."
     blamed = local[0] if local else migration.last_change([name])
@@ -116,12 +115,6 @@ def _local_statements(names: dict[str, tuple[str, list[str]]], migration: Migrat
             if any(sent.names(name) if "." in name else not is_about_table for name in names):
                 found.append(sent)
     return found
-
-
-def _cluster(migration: Migration) -> str:
-    if migration.script and (name := migration.script.cluster):
-        return name if name.isidentifier() else string_literal(name)
-    return "default" if migration.run.is_cloud else "'{cluster}'"
 
 
 def _lacks_replication(table: Definition, migration: Migration) -> bool:

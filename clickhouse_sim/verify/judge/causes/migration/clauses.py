@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from clickhouse_sim.verify.history.statements import Statement
-from clickhouse_sim.verify.judge.causes.migration.statements import Migration
+from clickhouse_sim.verify.judge.causes.migration.statements import AppliedMigration
 from replica.definition.sql_engine.syntax import Node, children
 from replica.protocol.plurals import listed
 
@@ -17,7 +17,7 @@ _USING_COLUMNS = {"Update", "UPDATE", "Delete", "DELETE", "MODIFY_COLUMN", "MATE
 _REPEATABLE = ("if_not_exists", "create_or_replace", "replace_view", "replace_table")
 
 
-def cluster_clause(migration: Migration, statements: Sequence[Statement]) -> str:
+def cluster_clause(migration: AppliedMigration, statements: Sequence[Statement]) -> str:
     """Return a sentence about the definitions that only one server gets, if there are any."""
     local = [
         sent
@@ -30,7 +30,7 @@ def cluster_clause(migration: Migration, statements: Sequence[Statement]) -> str
     return f"Add{migration.on_cluster} to each {_kinds([_verb(migration.tree(sent)) for sent in local])}."
 
 
-def repetition_clauses(migration: Migration, statements: Sequence[Statement]) -> str:
+def repetition_clauses(migration: AppliedMigration, statements: Sequence[Statement]) -> str:
     """Return a sentence about the statements that a server refuses the second time, if there are any."""
     kinds: dict[str, list[str]] = defaultdict(list)
     for statement in statements:
@@ -43,7 +43,7 @@ def repetition_clauses(migration: Migration, statements: Sequence[Statement]) ->
     return f"Add {', and '.join(f'{clause} to each {_kinds(each)}' for clause, each in kinds.items())}."
 
 
-def separation(migration: Migration, statements: Sequence[Statement]) -> str:
+def separation(migration: AppliedMigration, statements: Sequence[Statement]) -> str:
     """Return a sentence about the changes of names after which the rest of their file cannot be repeated.
 
     IF EXISTS alone would do harm: after DROP COLUMN a and RENAME COLUMN b TO a, a repetition drops the new column.
@@ -69,7 +69,7 @@ def separation(migration: Migration, statements: Sequence[Statement]) -> str:
     return f"Give each {_kinds(kinds)} a file of its own." if kinds else ""
 
 
-def _is_prepared(migration: Migration, statement: Statement) -> bool:
+def _is_prepared(migration: AppliedMigration, statement: Statement) -> bool:
     """Return True for a DROP after the CREATE of its table, and for a CREATE after the DROP."""
     earlier = (
         sent

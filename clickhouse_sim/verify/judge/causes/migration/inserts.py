@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Set
 
 from clickhouse_sim.verify.history.statements import Statement
-from clickhouse_sim.verify.judge.causes.migration.statements import Migration, Step, changes_rows
+from clickhouse_sim.verify.judge.causes.migration.statements import AppliedMigration, Step, changes_rows
 from clickhouse_sim.verify.judge.causes.remedies import sentences
 from clickhouse_sim.verify.judge.tables.live_tables import views_in
 from replica.api.commands import CreateTable, CreateView, MovePartition, ReplacePartition, RowSource
@@ -20,7 +20,7 @@ from replica.protocol.plurals import listed
 _DEDUPLICATE_INSERT = (26, 2)  # from this release on, that setting overrides insert_deduplicate
 
 
-def insert_steps(migration: Migration, wrong: Set[str], handled: Set[Statement]) -> Iterator[Step]:
+def insert_steps(migration: AppliedMigration, wrong: Set[str], handled: Set[Statement]) -> Iterator[Step]:
     """Yield a step for each statement that adds rows and needs one. `wrong` tables are known to need it."""
     truncated: dict[int, set[str]] = defaultdict(set)  # by the steps so far, in each unit
     for statement in migration.statements:
@@ -37,7 +37,7 @@ def insert_steps(migration: Migration, wrong: Set[str], handled: Set[Statement])
             yield step
 
 
-def _insert(migration: Migration, insert: Statement, wrong: Set[str], emptied: set[str]) -> Step | None:
+def _insert(migration: AppliedMigration, insert: Statement, wrong: Set[str], emptied: set[str]) -> Step | None:
     tables = _stored_in(migration, insert)
     if not tables:
         return None
@@ -71,7 +71,7 @@ def _insert(migration: Migration, insert: Statement, wrong: Set[str], emptied: s
     return Step(insert, tables, text, needs_pause=needs_pause, needs_restart=needs_restart)
 
 
-def _stored_in(migration: Migration, insert: Statement) -> set[str]:
+def _stored_in(migration: AppliedMigration, insert: Statement) -> set[str]:
     """Return the tables that keep its rows. A Null table does not."""
     clean = migration.clean
     created = (f"{each.database}.{each.table}" for each in clean.history.commands() if isinstance(each, CreateTable))
@@ -82,11 +82,11 @@ def _is_on(statement: Statement, setting: str) -> bool:
     return statement.facts.settings.get(setting) in ("1", "true")
 
 
-def _is_fed(migration: Migration, table: str) -> bool:
+def _is_fed(migration: AppliedMigration, table: str) -> bool:
     return any(view.target == table for view in views_in(migration.clean.tables.definitions))
 
 
-def _keeps_earlier_attempt(migration: Migration, insert: Statement, table: str) -> bool:
+def _keeps_earlier_attempt(migration: AppliedMigration, insert: Statement, table: str) -> bool:
     """Return True if the rows of an earlier attempt are still in the table, and count, when the insert runs."""
     is_emptied = any(sent.empties(table) for sent in migration.repeated_before(insert))
     return migration.keeps_copies(table) and not is_emptied
@@ -114,7 +114,7 @@ def _for_same_ids(insert: Statement, *, is_wrong: bool) -> list[str]:
     return settings
 
 
-def _removal(migration: Migration, statement: Statement, table: str, emptied: set[str]) -> str:
+def _removal(migration: AppliedMigration, statement: Statement, table: str, emptied: set[str]) -> str:
     """Return the statement that removes the rows of an earlier attempt, and note a TRUNCATE in `emptied`."""
     if table in emptied:
         return ""
@@ -128,7 +128,7 @@ def _removal(migration: Migration, statement: Statement, table: str, emptied: se
     return f"TRUNCATE TABLE {name}{' SETTINGS alter_sync = 2' if migration.clean.has_replicas else ''};"
 
 
-def _postponed(migration: Migration, copy: Statement) -> str:
+def _postponed(migration: AppliedMigration, copy: Statement) -> str:
     """Return a sentence about later changes of the rows that it reads. A repetition could not copy them again."""
     tables = copy.reads & migration.clean.history.origins(copy.number - 1).keys()
     later = [
@@ -143,7 +143,7 @@ def _postponed(migration: Migration, copy: Statement) -> str:
     return f"Move the later changes of {names} into the next file, or a repetition loses rows."
 
 
-def _without_ids(migration: Migration, insert: Statement) -> str:
+def _without_ids(migration: AppliedMigration, insert: Statement) -> str:
     """Return the setting that turns deduplication off, since DELETE keeps the ids of the rows that it removes."""
     attempt, settings = insert.attempts[0], insert.facts.settings
     if not any(each.paths or any(part.block_id for _, part in each.parts()) for each in insert.attempts):
@@ -156,7 +156,7 @@ def _without_ids(migration: Migration, insert: Statement) -> str:
     return migration.by_release(_DEDUPLICATE_INSERT, "deduplicate_insert = 'disable'", "insert_deduplicate = 0")
 
 
-def _filling_create(migration: Migration, create: Statement, emptied: set[str]) -> Step | None:
+def _filling_create(migration: AppliedMigration, create: Statement, emptied: set[str]) -> Step | None:
     """Split POPULATE or CREATE … AS SELECT, which each server executes, and which IF NOT EXISTS does not complete."""
     tree, table = migration.tree(create), migration.subject(create)
     if tree.get("create_or_replace") and not create.is_distributed_ddl:
@@ -185,7 +185,7 @@ def _filling_create(migration: Migration, create: Statement, emptied: set[str]) 
     )
 
 
-def _appended_partitions(migration: Migration, alter: Statement) -> Step | None:
+def _appended_partitions(migration: AppliedMigration, alter: Statement) -> Step | None:
     """Replace MOVE PARTITION and ATTACH PARTITION FROM, which add their parts again when they are repeated."""
     command = alter.last_command
     if isinstance(command, MovePartition):

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from clickhouse_sim.verify.judge.causes.migration.clauses import cluster_clause, repetition_clauses, separation
 from clickhouse_sim.verify.judge.causes.migration.inserts import insert_steps
-from clickhouse_sim.verify.judge.causes.migration.statements import Migration, Step
+from clickhouse_sim.verify.judge.causes.migration.statements import AppliedMigration, Step
 from clickhouse_sim.verify.judge.causes.migration.swaps import swap_steps
 from clickhouse_sim.verify.judge.causes.migration.views import view_steps
 from clickhouse_sim.verify.judge.causes.remedies import sentences
@@ -65,7 +65,7 @@ _KEPT = (
 )
 
 
-def with_migration_remedy(cause: Cause, migration: Migration, judgement: Judgement) -> Cause:
+def with_migration_remedy(cause: Cause, migration: AppliedMigration, judgement: Judgement) -> Cause:
     """Return the cause with all that the migration needs, and with the statement to correct."""
     is_finding = judgement.is_wrong or judgement.gap == "restart-failed"
     if not is_finding or (judgement.reason and judgement.reason.kind not in _REASONS):
@@ -103,7 +103,7 @@ def with_migration_remedy(cause: Cause, migration: Migration, judgement: Judgeme
     return replace(cause, remedy=remedy, statement=_statement(migration, cause, blamed, wrong))
 
 
-def _clauses(migration: Migration, steps: Sequence[Step], *, is_restarted: bool) -> tuple[str, str]:
+def _clauses(migration: AppliedMigration, steps: Sequence[Step], *, is_restarted: bool) -> tuple[str, str]:
     """Return what the other statements need to reach all servers, and what they need to be repeated."""
     replaced = {statement for step in steps for statement in step.replaced}
     others = [statement for statement in migration.statements if statement not in replaced]
@@ -115,7 +115,7 @@ def _clauses(migration: Migration, steps: Sequence[Step], *, is_restarted: bool)
     return cluster_clause(migration, others), sentences(*repeatable)
 
 
-def _statement(migration: Migration, cause: Cause, blamed: Sequence[Step], wrong: set[str]) -> int:
+def _statement(migration: AppliedMigration, cause: Cause, blamed: Sequence[Step], wrong: set[str]) -> int:
     """Return the number of the statement to correct, or 0 if nothing points beyond the one that the fault hit."""
     if cause.statement:
         return cause.statement
@@ -127,7 +127,7 @@ def _statement(migration: Migration, cause: Cause, blamed: Sequence[Step], wrong
     return blamed[0].statement.number if blamed else 0
 
 
-def _steps(migration: Migration, wrong: set[str], views: list[Step]) -> list[Step]:
+def _steps(migration: AppliedMigration, wrong: set[str], views: list[Step]) -> list[Step]:
     """Return the steps for the whole migration. Once the writers must pause, its views can change in any way."""
     swaps = list(swap_steps(migration))
     handled = {statement for step in swaps for statement in step.replaced}
@@ -146,7 +146,7 @@ def _texts(steps: Sequence[Step]) -> list[str]:
     return texts
 
 
-def _restart(migration: Migration) -> str:
+def _restart(migration: AppliedMigration) -> str:
     """Return how to keep the runner from resuming at the failed statement, if it may."""
     if migration.runner.repeats_file:
         return ""
@@ -155,6 +155,6 @@ def _restart(migration: Migration) -> str:
     return f"After a failure, apply the file again from its start, and state that with --runner {Runner.PLAIN}."
 
 
-def _pause(migration: Migration) -> str:
+def _pause(migration: AppliedMigration) -> str:
     tables = listed(map(migration.name, sorted(migration.live)))
     return f"During the migration, pause the writers of {tables}, and state that with --live none."

@@ -11,14 +11,13 @@ from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.history.tables import Definition
-from clickhouse_sim.verify.judge.causes.remedies import on_cluster
 from clickhouse_sim.verify.judge.tables.live_tables import live_tables, upstream
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.options.script import Runner, Script
 from replica.api.errors import ClickHouseError
 from replica.definition.metadata.releases import Version, is_before
 from replica.definition.sql_engine.syntax import Node, parse, to_sql, walk
-from replica.protocol.quoting import backquote_if_needed, string_literal
+from replica.protocol.quoting import backquote_if_needed
 
 _LONGEST_QUERY = 160  # characters; an annotation has no room for more
 
@@ -47,7 +46,7 @@ def changes_rows(statement: Statement, table: str) -> bool:
     return statement.empties(table) or statement.mutates(table)
 
 
-class Migration:
+class AppliedMigration:
     """The statements that succeeded, in their order. Names of tables include their database."""
 
     def __init__(self, clean: Observation, files: Script, options: Options) -> None:
@@ -114,12 +113,8 @@ class Migration:
 
     @property
     def cluster(self) -> str:
-        """The migration's own cluster as SQL, or else the usual one, which a single server lacks."""
-        usual = on_cluster(self.clean).removeprefix(" ON CLUSTER ")
         own = next(filter(None, (self.tree(sent).get("cluster") for sent in self.statements)), self._cluster)
-        if not own:
-            return usual
-        return own if own.isidentifier() else string_literal(own)
+        return self.clean.cluster_in_sql(own)
 
     @property
     def on_all_servers(self) -> str:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from clickhouse_sim.verify.history.statements import Statement
-from clickhouse_sim.verify.judge.causes.migration.statements import Migration, Step
+from clickhouse_sim.verify.judge.causes.migration.statements import AppliedMigration, Step
 from clickhouse_sim.verify.judge.causes.remedies import sentences
 from clickhouse_sim.verify.judge.tables.live_tables import upstream, views_in
 from replica.api.commands import CreateTable, DropTable
 from replica.protocol.plurals import listed
 
 
-def swap_steps(migration: Migration) -> Iterator[Step]:
+def swap_steps(migration: AppliedMigration) -> Iterator[Step]:
     """Yield a step for each table that another one replaces, unless that is new and gets none of its rows."""
     history, final = migration.clean.history, migration.clean.tables.definitions
     swaps: set[Statement] = set()
@@ -35,7 +35,7 @@ def swap_steps(migration: Migration) -> Iterator[Step]:
             yield Step(swap, names, text, set(involved), needs_pause=migration.is_live(table), needs_restart=True)
 
 
-def _by_renames(migration: Migration, swap: Statement, names: set[str], *, is_copied: bool) -> Step:
+def _by_renames(migration: AppliedMigration, swap: Statement, names: set[str], *, is_copied: bool) -> Step:
     """Swap with a table that is older than the migration. It may have rows that no copy would restore.
 
     So no attempt may begin with a new table, and a repeated EXCHANGE would swap the two back.
@@ -57,7 +57,7 @@ def _by_renames(migration: Migration, swap: Statement, names: set[str], *, is_co
     return Step(swap, names, sentences(*steps), replaced, needs_pause=needs_pause)
 
 
-def _replaces(migration: Migration, statement: Statement, table: str) -> bool:
+def _replaces(migration: AppliedMigration, statement: Statement, table: str) -> bool:
     if any(table in (old, new) for old, new, _ in statement.renames()):
         return True
     is_ddl = any(isinstance(command, CreateTable | DropTable) for command in statement.commands)
@@ -65,7 +65,7 @@ def _replaces(migration: Migration, statement: Statement, table: str) -> bool:
     return is_ddl and statement.empties(table) and not is_view
 
 
-def _names_involved(migration: Migration, table: str) -> set[str]:
+def _names_involved(migration: AppliedMigration, table: str) -> set[str]:
     """Return the table's name, and those of its successor, of its old self, and of a copy that is copied back."""
     copies = [(sent.reads, migration.written_by(sent)) for sent in migration.statements if sent.is_copy]
     saved = {name for read, written in copies if table in read for name in written}
@@ -74,11 +74,11 @@ def _names_involved(migration: Migration, table: str) -> set[str]:
     return {table}.union(saved & restored, *(pair for pair in renames if table in pair))
 
 
-def _created(migration: Migration, statements: list[Statement]) -> list[str]:
+def _created(migration: AppliedMigration, statements: list[Statement]) -> list[str]:
     return [migration.subject(sent) for sent in statements if "Create" in sent.facts.actions]
 
 
-def _is_part(migration: Migration, statement: Statement, names: set[str]) -> bool:
+def _is_part(migration: AppliedMigration, statement: Statement, names: set[str]) -> bool:
     """Return True if it creates, fills, renames or drops one of the tables."""
     if statement.is_insert:
         return bool(statement.reads and names & migration.written_by(statement))
@@ -88,12 +88,12 @@ def _is_part(migration: Migration, statement: Statement, names: set[str]) -> boo
     return statement.is_swap and any(map(statement.names, names))
 
 
-def _origins_read(migration: Migration, copy: Statement) -> set[str]:
+def _origins_read(migration: AppliedMigration, copy: Statement) -> set[str]:
     origins = migration.clean.history.origins(copy.number - 1)
     return {origins[name] for name in copy.reads if name in origins}
 
 
-def _is_repeatable(migration: Migration, involved: list[Statement], copies: list[Statement]) -> bool:
+def _is_repeatable(migration: AppliedMigration, involved: list[Statement], copies: list[Statement]) -> bool:
     """Return True if each attempt fills a new table from a fresh replica, and then exchanges it."""
     creates = [sent for sent in involved if "Create" in sent.facts.actions]
     if not creates or not all(migration.tree(sent).get("create_or_replace") for sent in creates):
@@ -110,7 +110,7 @@ def _is_repeatable(migration: Migration, involved: list[Statement], copies: list
     return all(migration.tree(swap).get("exchange") and swap.number > copies[-1].number for swap in swaps)
 
 
-def _rewritten(migration: Migration, table: str, involved: list[Statement], copies: list[Statement]) -> str:
+def _rewritten(migration: AppliedMigration, table: str, involved: list[Statement], copies: list[Statement]) -> str:
     """Return the whole sequence. It drops the old rows only if the migration does."""
     stage = next((name for name in _created(migration, involved) if name != table), f"{table}_new")
     old, new, cluster = migration.name(table), migration.name(stage), migration.on_cluster
@@ -140,7 +140,7 @@ def _rewritten(migration: Migration, table: str, involved: list[Statement], copi
     return sentences(*steps)
 
 
-def _keeps_columns(migration: Migration, table: str) -> bool:
+def _keeps_columns(migration: AppliedMigration, table: str) -> bool:
     states = (migration.clean.history.initial, migration.clean.tables.definitions)
     old, new = (migration.columns(next(iter(state[table]))) for state in states)
     return old == new

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.history.tables import Definition
-from clickhouse_sim.verify.judge.causes.migration.statements import Migration, Step, changes_rows
+from clickhouse_sim.verify.judge.causes.migration.statements import AppliedMigration, Step, changes_rows
 from clickhouse_sim.verify.judge.causes.remedies import sentences
 from clickhouse_sim.verify.judge.tables.live_tables import views_in
 from replica.api.commands import CreateView, DetachTable, DropTable, ModifyQuery
@@ -14,7 +14,7 @@ from replica.api.commands import CreateView, DetachTable, DropTable, ModifyQuery
 _NOTHING_TO_KILL = (26, 10)  # from this release on, a KILL QUERY that finds nothing fails
 
 
-def view_steps(migration: Migration) -> Iterator[Step]:
+def view_steps(migration: AppliedMigration) -> Iterator[Step]:
     """Yield the steps that the migration needs if its writers do not pause."""
     initial, final = views_in(migration.clean.history.initial), views_in(migration.clean.tables.definitions)
     for view in initial:
@@ -26,12 +26,12 @@ def view_steps(migration: Migration) -> Iterator[Step]:
             yield from _late_updates(migration, view) if view.target in known else _backfills(migration, view)
 
 
-def _first(migration: Migration, kind: type, name: str) -> Statement | None:
+def _first(migration: AppliedMigration, kind: type, name: str) -> Statement | None:
     named = (sent for sent in migration.statements if migration.subject(sent) == name)
     return next((sent for sent in named if any(isinstance(each, kind) for each in sent.commands)), None)
 
 
-def _interrupted(migration: Migration, old: Definition, final: list[Definition]) -> Step | None:
+def _interrupted(migration: AppliedMigration, old: Definition, final: list[Definition]) -> Step | None:
     """Keep a view that is detached, or that another one with the same target succeeds."""
     name, tables = migration.name(old.name), {old.target}
     if (detach := _first(migration, DetachTable, old.name)) and any(view.name == old.name for view in final):
@@ -61,7 +61,7 @@ def _modifies(statement: Statement) -> bool:
     return any(isinstance(command, ModifyQuery) for command in statement.commands)
 
 
-def _late_updates(migration: Migration, view: Definition) -> Iterator[Step]:
+def _late_updates(migration: AppliedMigration, view: Definition) -> Iterator[Step]:
     """Order an UPDATE of the target's old rows after the new query, and after the inserts that use the old one."""
     change = _first(migration, ModifyQuery, view.name) or _first(migration, CreateView, view.name)
     updates = [sent for sent in migration.statements if sent.mutates(view.target) and "UPDATE" in sent.facts.actions]
@@ -86,7 +86,7 @@ def _late_updates(migration: Migration, view: Definition) -> Iterator[Step]:
     yield Step(update, {view.target}, text)
 
 
-def _backfills(migration: Migration, view: Definition) -> Iterator[Step]:
+def _backfills(migration: AppliedMigration, view: Definition) -> Iterator[Step]:
     """Order the backfill of a new view's target, if that absorbs the rows that also pass through the view."""
     create = _first(migration, CreateView, view.name)
     copies = (sent for sent in migration.statements if sent.is_insert and sent.reads)
