@@ -229,7 +229,7 @@ class Service:
 
 
 @dataclass(frozen=True, slots=True)
-class Migration:
+class MigrationFiles:
     """The `files` of `--migration` that were verified, after so many `earlier_files`.
 
     With `assumes_one_server`, neither the options nor the files show that production has more.
@@ -284,7 +284,7 @@ class Report:
     services: list[Service] = field(default_factory=list)
     why_unwatched: str = ""  # completes "because", if `services` may lack some
     live_tables: list[str] = field(default_factory=list)  # those into which another client inserted
-    migration: Migration | None = None
+    migration: MigrationFiles | None = None
     changes: list[TableChange] = field(default_factory=list)  # empty unless the run without faults is a migration
 
     @property

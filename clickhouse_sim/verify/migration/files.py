@@ -59,7 +59,7 @@ def statements_in(text: str, path: Path, variables: Mapping[str, str]) -> list[F
     statements = []
     with as_usage_error(str(path)):
         for number, section in enumerate(up_sections(text)):
-            if code := _TEMPLATE_CODE.search(section):
+            if code := _template_code(section):
                 line = section.count("\n", 0, code.start()) + 1
                 raise BadOptions(
                     f"{path}:{line} has the template code {code[0].strip()}, and verify fills in only variables. "
@@ -70,6 +70,13 @@ def statements_in(text: str, path: Path, variables: Mapping[str, str]) -> list[F
                 names = tuple(unset[int(index)] for word in words for index in _UNSET.findall(word))
                 statements.append(FileStatement(each, path, line, number, names))
     return statements
+
+
+def _template_code(script: str) -> re.Match[str] | None:
+    """Return the first that is outside comments and strings, where it may be data."""
+    if not _TEMPLATE_CODE.search(script):
+        return None
+    return next(filter(None, (_TEMPLATE_CODE.match(script, token.start()) for token in tokens(script))), None)
 
 
 def _with_lines(script: str) -> Iterator[tuple[int, StatementText]]:

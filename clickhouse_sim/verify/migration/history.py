@@ -28,7 +28,6 @@ from replica.api.rows import Scan
 from replica.protocol.quoting import backquote
 
 _STORING_ENGINES = ("MergeTree", "Memory", "Join", "Set", "Log")
-_MOST_KEPT_ROWS = 100  # of those that the schema or the history inserts into one table
 
 
 class Replay:
@@ -140,7 +139,7 @@ class Replay:
         needed = self._needed(new)
         definitions, inserts = definitions_in(needed.values()), []
         for table in _entrances(definitions):
-            select = f"SELECT hex(formatRowNoNewline('Values', *)) FROM {quoted_name(table)} LIMIT {_MOST_KEPT_ROWS}"
+            select = f"SELECT hex(formatRowNoNewline('Values', *)) FROM {quoted_name(table)}"
             if self._has_rows(table):
                 rows = b", ".join(bytes.fromhex(str(row[0])) for row in self._run(select)).decode(
                     errors="backslashreplace"

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from functools import lru_cache
 from itertools import islice
 
@@ -24,6 +25,7 @@ _TABLE_ARGUMENTS = {"Distributed": 2, "Buffer": 1, "Dictionary": 0}  # the place
 # The first word of a statement that changes something, and the second if that is no table, view or dictionary.
 _CHANGES = re.compile("CREATE|ALTER|DROP|RENAME|EXCHANGE|REPLACE|(AT|DE)TACH|TRUNCATE|INSERT|DELETE|UPDATE|OPTIMIZE")
 _OTHER_OBJECTS = re.compile("DATABASE|FUNCTION|USER|ROLE|SETTINGS|PROFILE|QUOTA|NAMED|WORKLOAD|RESOURCE")
+_MACRO = re.compile(r"\{[^{}]*\}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,8 +33,8 @@ class Named:
     """`subjects` are the objects that a statement defines or changes, and `names` all that it needs.
 
     A view, a dictionary or a Distributed table passes rows from its `inputs` to its `outputs`. With `names_all`, it
-    finds tables by a pattern or by their database. `statement` is None if the engine has no tree of it, as for a
-    row policy.
+    finds tables by a pattern or by their database. `path` is that of a replicated table, with `*` for each macro.
+    `statement` is None if the engine has no tree of it, as for a row policy.
     """
 
     statement: Description | None
@@ -41,6 +43,7 @@ class Named:
     inputs: Set[str] = frozenset()
     outputs: Set[str] = frozenset()
     names_all: bool = False
+    path: str = ""
 
 
 @lru_cache(maxsize=4096)
@@ -58,7 +61,7 @@ def named(sql: str) -> Named:
     forwarded = set(_engine_tables(tree))
     inputs = {*looked_up, *forwarded, *_dictionary_sources(nodes)} - {""}
     targets = (target.get("table_name", "") for target in tree.get("targets", {}).get("targets", ()))
-    outputs = {*targets, *forwarded, *_path_names(tree)} - {""}
+    outputs = {*targets, *forwarded} - {""}
     changes_query = any(command["command_type"] == "MODIFY_QUERY" for command in statement.alterations)
     if tree.get("is_materialized_view") or changes_query:
         inputs |= statement.facts.table_names - subjects
@@ -67,7 +70,7 @@ def named(sql: str) -> Named:
         node.get("table_function", {}).get("name") == "merge" for node in nodes
     )
     changes_database = statement.type in ("Drop", "Rename") and not subjects
-    return Named(statement, subjects, names - {""}, inputs, outputs, has_pattern or changes_database)
+    return Named(statement, subjects, names - {""}, inputs, outputs, has_pattern or changes_database, _path(tree))
 
 
 def is_about_table(sql: str) -> bool:
@@ -98,6 +101,7 @@ def connected(statements: Sequence[str], to: Iterable[str]) -> list[int]:
     seeds = [named(sql) for sql in to]
     changed = {name for seed in seeds for name in (*seed.subjects, *seed.outputs)}
     wanted = {name for seed in seeds for name in seed.names}
+    wanted.update(_with_path(statements, [seed.path for seed in seeds if seed.path]))
     candidates: dict[int, Named] = {}  # only these are parsed, so a long history costs little
     chosen: dict[int, Named] = {}
     searched: set[str] = set()
@@ -128,20 +132,28 @@ def _with_word(statements: Sequence[str], names: Set[str]) -> Iterator[int]:
             yield position
 
 
+def _with_path(statements: Sequence[str], paths: Sequence[str]) -> Iterator[str]:
+    """Yield the tables whose path may be one of these. A new table with that path would be their replica."""
+    if not paths:
+        return
+    for found in (named(sql) for sql in statements if "Replicated" in sql):
+        if any(fnmatchcase(found.path, path) or fnmatchcase(path, found.path) for path in paths):
+            yield from found.subjects
+
+
 def _engine_tables(tree: Node) -> Iterator[str]:
     for engine in engines_in(tree):
         if (place := _TABLE_ARGUMENTS.get(engine["name"])) is not None:
             yield from map(_last_part, children(engine, "arguments")[place : place + 1])
 
 
-def _path_names(tree: Node) -> Iterator[str]:
-    """Yield the last word of a replicated table's path. A table with the same path would be its replica."""
+def _path(tree: Node) -> str:
     for engine in engines_in(tree):
         arguments = children(engine, "arguments") if engine["name"].startswith("Replicated") else []
         path = (string_of(arguments[0]) or "") if arguments else ""
-        if tree.get("table") and "{uuid}" not in path:
-            words = path.replace("{table}", tree["table"]).split("/")
-            yield from [word for word in words if word and "{" not in word][-1:]
+        if path and tree.get("table") and "{uuid}" not in path:
+            return _MACRO.sub("*", path.replace("{table}", tree["table"])).removeprefix("default:").rstrip("/")
+    return ""
 
 
 def _dictionary_sources(nodes: Iterable[Node]) -> Iterator[str]:

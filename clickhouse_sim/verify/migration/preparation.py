@@ -29,7 +29,7 @@ from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.options.script import Script, Step
 from clickhouse_sim.verify.reading.inputs import schema_text
-from clickhouse_sim.verify.report import Cause, Migration
+from clickhouse_sim.verify.report import Cause, MigrationFiles
 
 _IN_EVERY_PATH = ("database", "table", "uuid")
 
@@ -40,7 +40,7 @@ class Prepared:
 
     options: Options
     schema: str
-    summary: Migration
+    summary: MigrationFiles
     gaps: list[tuple[str, Cause]] = field(default_factory=list)
 
 
@@ -51,7 +51,7 @@ def prepare(path: Path, options: Options) -> Prepared:
     history, new = (
         [each for file in files.values() for each in file] for files in (selection.history, selection.new)
     )
-    summary = Migration(selection.runner, len(selection.history), tuple(map(str, selection.new)))
+    summary = MigrationFiles(selection.runner, len(selection.history), tuple(map(str, selection.new)))
     options = replace(options, script=_script(selection, [*schema, *history, *new]))
     if not new:
         return Prepared(options, "", summary, selection.gaps)
@@ -88,8 +88,11 @@ def _state_before(
     if has_history:
         replay.select_database(needed)  # the schema may have used another
         replay.apply_history([each for each in needed if each.path != options.schema])
+        inserts = [each.text.with_data for each in rows]
+        statements = [*replay.as_definitions([*seeds, *(each.text.sql for each in rows)]), *inserts]
         replay.apply_schema(rows, may_wait=False)
-    statements = replay.as_definitions(seeds) if has_history else replay.as_applied()
+    else:
+        statements = replay.as_applied()
     if options.against:  # verify could not undo a GRANT or CREATE USER there
         statements = [sql for sql in statements if is_about_table(sql) or named(sql).statement]
     if is_result_stated:  # further rows would make it untrue

@@ -13,7 +13,7 @@ from clickhouse_sim.verify.options.errors import BadOptions
 from clickhouse_sim.verify.report import (
     EARLIER_VERSION,
     Cause,
-    Migration,
+    MigrationFiles,
     Report,
     Run,
     Service,
@@ -58,7 +58,7 @@ def _report(record: dict[str, Any]) -> Report:
     report.services = [from_record(Service, service) for service in record.get("services", ())]
     report.changes = [from_record(TableChange, change) for change in record.get("changes", ())]
     if migration := record.get("migration"):
-        report.migration = from_record(Migration, migration)
+        report.migration = from_record(MigrationFiles, migration)
     if split := record.get("split"):
         report.split = from_record(Split, split)
         if not all(type(split[key]) is int for key in ("part", "parts", "promoted")):

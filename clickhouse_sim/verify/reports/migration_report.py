@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from clickhouse_sim.verify.coverage import BUDGET, GAPS, NOT_RUN, NOT_SELECTED, Verdict
-from clickhouse_sim.verify.report import Migration, Report, Run, TableChange
+from clickhouse_sim.verify.report import MigrationFiles, Report, Run, TableChange
 from clickhouse_sim.verify.reports.history import history_lines
 from replica.protocol.plurals import counted, listed
 
@@ -18,7 +18,7 @@ _NAMED_FILES = 5
 _UNCHANGED_TABLES = 8  # more share one line
 
 
-def migration_lines(report: Report, migration: Migration, *, verbose: bool = False) -> Iterator[str]:
+def migration_lines(report: Report, migration: MigrationFiles, *, verbose: bool = False) -> Iterator[str]:
     """Yield the files, what became of each table's rows, each finding and gap, and the verdict."""
     yield _headline(report, migration)
     yield from _table_lines(report.changes)
@@ -64,7 +64,7 @@ def _findings(report: Report) -> Iterator[Run]:
             yield from others
 
 
-def _headline(report: Report, migration: Migration) -> str:
+def _headline(report: Report, migration: MigrationFiles) -> str:
     parts = [f"{migration.runner} runner" if migration.runner == "plain" else migration.runner]
     if report.against:
         parts.append(f"at {', '.join(report.against)}")
@@ -118,7 +118,21 @@ def _fate(change: TableChange) -> str:
     return text
 
 
-def _verdict(report: Report, migration: Migration) -> str:
+def _removals(changes: list[TableChange]) -> list[str]:
+    """Return what the files take away even without a fault. Only the reviewer knows whether that is meant."""
+    shrunk, columns, unfed = [], [], []
+    for change in changes:
+        name = change.table.removeprefix("default.")
+        if (change.after or 0) < (change.before or 0) and not change.renamed_to:
+            shrunk.append(name)
+        columns += [f"{name}.{column}" for column in change.dropped_columns]
+        if change.unfed_from:
+            unfed.append(name)
+    phrases = {"removes rows of": shrunk, "drops the values of": columns, "stops a view into": unfed}
+    return [f"{phrase} {listed(names)}" for phrase, names in phrases.items() if names]
+
+
+def _verdict(report: Report, migration: MigrationFiles) -> str:
     part = f" in part {report.split.part} of {report.split.parts}" if report.split else ""
     if report.verdict.exit_code == 1:
         return f"FAILED{part}"
@@ -137,7 +151,11 @@ def _verdict(report: Report, migration: Migration) -> str:
     else:
         tables = [table.removeprefix("default.") for table in report.live_tables]
         writer = f"a live writer on {listed(tables)}" if tables else "no live writer"
-        text = f"no row is lost or duplicated in {counted(report.executions, 'run')}, with {writer}"
+        text = f"row is lost or duplicated in {counted(report.executions, 'run')}, with {writer}"
+        if removals := _removals(report.changes):
+            text = f"the migration itself {'; '.join(removals)}. No other {text}"
+        else:
+            text = f"no {text}"
     unchecked = [gap for gap in gaps if gap in GAPS]
     if gaps[NOT_SELECTED]:
         unchecked.append("the faults that the options leave out")

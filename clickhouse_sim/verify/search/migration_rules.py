@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.tables import Tables
+from clickhouse_sim.verify.history.tables import Definition, Tables
 from clickhouse_sim.verify.judge.judgement import Judgement, inconclusive
 from clickhouse_sim.verify.judge.rules import inserts, targets, view_results
 from clickhouse_sim.verify.judge.rules.changes import lost_columns, table_changes
@@ -19,6 +19,7 @@ from clickhouse_sim.verify.judge.rules.merges import merged_tables
 from clickhouse_sim.verify.judge.rules.migration import Migration, definition_of, views_into
 from clickhouse_sim.verify.judge.rules.servers import unequal_servers
 from clickhouse_sim.verify.judge.rules.targets import Rebuilt
+from clickhouse_sim.verify.judge.tables.live_tables import views_in
 from clickhouse_sim.verify.options.script import Script
 from clickhouse_sim.verify.report import TableChange
 from replica.api.errors import ClickHouseError
@@ -42,7 +43,8 @@ def check_migration(
     migration = Migration(run, run.history.before, script)
     before, after = migration.before, migration.after
     merges = dict(merged_tables(migration))
-    judgements = [*unequal_servers(migration), *merges.values(), *_unfilled_columns(backend, migration)]
+    judgements = [*unequal_servers(migration), *merges.values()]
+    judgements += [*_unfilled_columns(backend, migration), *_ignored_columns(backend, migration)]
     rebuilt, failed = _rebuild(backend, targets.targets_to_rebuild(migration), after, migration)
     wrong = {
         table: rows
@@ -58,7 +60,7 @@ def check_migration(
     if old_targets or old_tables:
         restore()
         for table, each in _rebuild(backend, old_targets, before, migration)[0].items():
-            if each.foreign_rows(may_be_partial=True):
+            if each.foreign_rows(each.found.columns, may_be_partial=True):
                 del wrong[table]
         for table in old_tables:
             error = _first_error(backend, table, inserts.trial_inserts(table, before), before)
@@ -83,14 +85,30 @@ def _unfilled_columns(backend: Backend, migration: Migration) -> Iterator[Judgem
         if not renamed:
             continue
         for view in views_into(table, after):
-            server = next(server for server, objects in after.objects.items() if view.name in objects)
             with suppress(ClickHouseError):  # a view that cannot run breaks the rule about inserts
-                given = {
-                    row[0] for row in backend.query(server, f"DESCRIBE ({view_results.without_cut_off(view, ())})")
-                }
+                given = _given_columns(backend, view, after)
                 for old, new in renamed.items():
                     if old in given and new not in given:
                         yield targets.unfilled_column(view, old, new, migration)
+
+
+def _ignored_columns(backend: Backend, migration: Migration) -> Iterator[Judgement]:
+    """Yield a finding for each view that has begun to give a column which its target lacks."""
+    after = migration.after
+    for view in views_in(after.definitions):
+        old, target = definition_of(view.name, migration.before), definition_of(view.target, after)
+        if not (old and old.source and target and view.name in migration.changed):
+            continue
+        with suppress(ClickHouseError):
+            unused = view_results.unused_columns(view, target, _given_columns(backend, view, after))
+            if unused and (new := unused - _given_columns(backend, old, after)):
+                yield targets.ignored_column(view, min(new), migration)
+
+
+def _given_columns(backend: Backend, view: Definition, tables: Tables) -> set[str]:
+    """Return the names that the view's query gives. Raises ClickHouseError."""
+    server = next(server for server, objects in tables.objects.items() if view.name in objects)
+    return {str(row[0]) for row in backend.query(server, f"DESCRIBE ({view_results.without_cut_off(view, ())})")}
 
 
 def _rebuild(

@@ -1,13 +1,13 @@
 """The third rule: a target that agreed with its views, and that a migration writes, has no value but theirs.
 
-A backfill may leave out rows, and columns, on purpose. What a target merely lacks is therefore no finding.
+A backfill may leave out rows on purpose. The rows that a target merely lacks are therefore no finding.
 """
 
 from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -55,22 +55,26 @@ class Rebuilt:
             return len(self.expected.projected(key).rows.keys() - self.found.projected(key).rows.keys())
         return max(0, self.expected.rows.total() - self.found.rows.total())
 
-    def foreign_rows(self, *, may_be_partial: bool) -> Rows:
-        """Return the rows that the views would not give. With `may_be_partial`, a group may lack some of its rows."""
+    def foreign_rows(self, unfilled: Collection[str], *, may_be_partial: bool) -> Rows:
+        """Return the rows that the views would not give.
+
+        The columns `unfilled` may have their type's default. With `may_be_partial`, a group may lack some rows.
+        """
         # Of the versions of a row, any may be the one that a Replacing table has kept.
         given = self.expected if self.expected.roles.sums else self.expected.unmerged or self.expected
         foreign, unused = self.found.rows - given.rows, given.rows - self.found.rows
         is_partial = may_be_partial and self.has_groups
         for row in list(foreign.elements()):
-            if match := next((each for each in unused if unused[each] and self._fits(row, each, is_partial)), None):
+            fitting = (each for each in unused if unused[each] and self._fits(row, each, unfilled, is_partial))
+            if match := next(fitting, None):
                 foreign[row] -= 1
                 unused[match] -= 1
         return +foreign
 
-    def _fits(self, row: Row, expected: Row, is_partial: bool) -> bool:
+    def _fits(self, row: Row, expected: Row, unfilled: Collection[str], is_partial: bool) -> bool:
         roles = self.found.roles
         for name, value, wanted in zip(self.found.columns, row, expected, strict=True):
-            if value == wanted or DEFAULT_VALUE.fullmatch(value) or value in _ZERO_UUID_OR_ADDRESS:
+            if value == wanted or (name in unfilled and _is_default(value)):
                 continue
             if name in roles.key:
                 return False
@@ -80,6 +84,10 @@ class Rebuilt:
             if not is_partial or (name in roles.counters and ours > theirs >= 0):
                 return False
         return True
+
+
+def _is_default(value: str) -> bool:
+    return bool(DEFAULT_VALUE.fullmatch(value)) or value in _ZERO_UUID_OR_ADDRESS
 
 
 def _number(value: str) -> float:
@@ -118,7 +126,7 @@ def is_written(table: str, migration: Migration) -> bool:
 
 def _updates(table: str, migration: Migration) -> list[Statement]:
     statements = migration.run.history.statements
-    return [sent for sent in statements if sent.mutates(table) and sent.facts.actions & {"Update", "UPDATE"}]
+    return [sent for sent in statements if sent.mutates(table) and sent.is_update]
 
 
 def follows_from_views(table: str, migration: Migration) -> bool:
@@ -163,12 +171,13 @@ def _copied_into(table: str, migration: Migration) -> set[str]:
 def wrong_rows(table: str, rebuilt: Rebuilt, migration: Migration) -> Rows:
     """Return the foreign rows that the migration has made. Those of this or an earlier target were right then."""
     writers = [*migration.writers_of(table), *_updates(table, migration)]
-    wrong = rebuilt.foreign_rows(may_be_partial=not writers or any(map(takes_some_rows, writers)))
     sources = upstream(table, migration.after.definitions, migration.after.shown)[1:]
     earlier = {
         name for name in _copied_into(table, migration) if name not in sources and views_into(name, migration.before)
     }
     columns = rebuilt.found.columns
+    unfilled = _unfilled(table, columns, earlier, migration)
+    wrong = rebuilt.foreign_rows(unfilled, may_be_partial=not writers or any(map(takes_some_rows, writers)))
     for name in sorted({table, *earlier} & migration.before.contents.keys()):
         old = migration.before.contents[name]
         common = tuple(column for column in columns if column in old.columns)
@@ -180,6 +189,19 @@ def wrong_rows(table: str, rebuilt: Rebuilt, migration: Migration) -> Rows:
                 left[shared] -= 1
                 wrong[row] -= 1
     return +wrong
+
+
+def _unfilled(table: str, columns: Sequence[str], earlier_targets: set[str], migration: Migration) -> set[str]:
+    """Return the columns that may rightly stay at their default. In any other, a backfill has forgotten the value.
+
+    An UPDATE leaves the other columns as they were, and a copy of an earlier target has only that one's columns.
+    """
+    writers = migration.writers_of(table)
+    if not writers or _updates(table, migration):
+        return set(columns)
+    read = {migration.after.shown(name) for writer in writers for name in writer.reads}
+    copied = [migration.before.contents[name] for name in read & earlier_targets]
+    return {column for column in columns if any(column not in each.columns for each in copied)}
 
 
 def wrong_target(table: str, rebuilt: Rebuilt, wrong: Rows, migration: Migration) -> Judgement:
@@ -258,7 +280,9 @@ def _overlap(table: str, migration: Migration) -> tuple[Statement | None, str]:
 def _as_the_view(blamed: Statement | None) -> str:
     remedy = f"Let {blamed.label if blamed else 'the backfill'} use the view's own expressions and WHERE."
     if blamed and blamed.is_insert:
-        remedy += " INSERT matches columns by position, so list them after the table's name, in the SELECT's order."
+        remedy += (
+            " INSERT matches columns by position, so list them all after the table's name, in the SELECT's order."
+        )
     return remedy
 
 
@@ -273,4 +297,12 @@ def unfilled_column(view: Definition, old: str, new: str, migration: Migration) 
         f"Afterwards, select it AS {new}, with MODIFY QUERY on {view.name}. During the migration, pause the writers "
         f"of {view.source}, and state that with --live none."
     )
+    return Judgement(Verdict.WRONG, Cause("unfilled-column", why, remedy, statement=change.number if change else 0))
+
+
+def ignored_column(view: Definition, name: str, migration: Migration) -> Judgement:
+    """MODIFY QUERY accepts a column that the target lacks, unlike CREATE."""
+    change = migration.last_change([view.name])
+    why = f"{view.name} now gives `{name}`, which {view.target} lacks. Every later insert drops it, without an error."
+    remedy = f"Select it under the name that it has in {view.target}, or first add that column with ALTER TABLE."
     return Judgement(Verdict.WRONG, Cause("unfilled-column", why, remedy, statement=change.number if change else 0))

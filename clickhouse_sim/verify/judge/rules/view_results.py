@@ -139,6 +139,16 @@ def _aliases(view: Definition, has_property: Callable[[Node], bool]) -> set[str]
     return names
 
 
+def unused_columns(view: Definition, target: Definition, given: set[str]) -> set[str]:
+    """Return those of the given columns that the target lacks, and that no other selected expression needs."""
+    needed: set[str] = set()
+    for query in children(parse(view.sql)["select"], "list_of_selects"):
+        for expression in children(query, "select"):
+            if "alias" in expression:
+                needed |= _columns_in(expression) - {expression["alias"]}
+    return given - needed - {column["name"] for column in _declared(target)}
+
+
 def unrepeatable_defaults(target: Definition) -> set[str]:
     return {column["name"] for column in _declared(target) if _is_unrepeatable(column.get("default_expression"))}
 

@@ -182,6 +182,36 @@ TARGETS = {
         TOTALS + backfilled(SUMS, SUMS.replace("sum(amount)", "count()")),
         finding("wrong-target", 3),
     ),
+    "forgotten column": (
+        EVENTS,
+        TOTALS + backfilled(SUMS, "(day, amount) SELECT day, sum(amount) FROM events GROUP BY day"),
+        finding("wrong-target", 3),
+    ),
+    "forgotten key": (
+        EVENTS,
+        TOTALS + backfilled(SUMS, "(amount, fee) SELECT amount, fee FROM events WHERE id = 3"),
+        finding("wrong-target", 3),
+    ),
+    "join that finds nothing": (
+        EVENTS + NAMED,
+        table("totals", "(id UInt64, name String)")
+        + backfilled(JOINED, "SELECT e.id, name FROM events e LEFT JOIN names n ON n.id = e.amount WHERE e.id < 3"),
+        finding("wrong-target", 3),
+    ),
+    "column that the old target lacked": (
+        WITH_VIEW,
+        f"DROP VIEW mv; {TOTALS.replace('totals', 'wider').replace('fee UInt64', 'fee UInt64, n UInt64')}"
+        f"{view(SUMS.replace(' FROM', ', count() AS n FROM'), 'wider')}"
+        "INSERT INTO wider (day, amount, fee) SELECT day, sum(amount), sum(fee) FROM totals GROUP BY day",
+        RIGHT,
+    ),
+    "one of two new columns updated": (
+        TABLE + PLAIN + view("SELECT id, amount FROM events") + FILL,
+        "ALTER TABLE totals ADD COLUMN twice UInt64, ADD COLUMN fee UInt64;"
+        "ALTER TABLE mv MODIFY QUERY SELECT id, amount, 2 * amount AS twice, fee FROM events;"
+        "ALTER TABLE totals UPDATE twice = 2 * amount WHERE 1",
+        RIGHT,
+    ),
     "part of a group": (EVENTS, TOTALS + backfilled(SUMS, sums("id > 1")), RIGHT),
     "cut-off": (EVENTS, TOTALS + backfilled(sums("day >= '2024-02-01'"), sums("day < '2024-02-01'")), RIGHT),
     "cut-off by id": (EVENTS, TOTALS + backfilled(sums("id >= 9"), sums("id < 9")), RIGHT),

@@ -121,6 +121,13 @@ def test_a_file_without_whole_statements_is_refused(tmp_path, text, message):
         select(write(tmp_path, **{"m.sql": text}) / "m.sql")
 
 
+@pytest.mark.parametrize(
+    "text", ["SELECT '{% if a %}b{% endif %}'", "-- Was {{ if .A }}\nSELECT 1", "SELECT /* {{range .A}} */ 1"]
+)
+def test_template_code_in_a_string_or_comment_is_text(tmp_path, text):
+    assert len(statements_in(text, tmp_path, {})) == 1
+
+
 # --- --since ---
 
 

@@ -156,11 +156,33 @@ def test_the_report_shows_a_dropped_view_and_a_new_name(migrate, tmp_path, new, 
 
 
 @pytest.mark.parametrize(
+    ("new", "text"),
+    [
+        ("ALTER TABLE events DELETE WHERE 1", "the migration itself removes rows of events. No other row is lost"),
+        ("TRUNCATE TABLE copies", "the migration itself removes rows of copies. No other"),
+        ("DROP VIEW mv; DROP TABLE events", "the migration itself removes rows of events; stops a view into copies."),
+        (
+            "ALTER TABLE mv MODIFY QUERY SELECT id FROM events; ALTER TABLE copies DROP COLUMN amount",
+            "the migration itself drops the values of copies.amount.",
+        ),
+        (ADD, "no row is lost"),
+    ],
+)
+def test_a_pass_names_what_the_files_remove(tmp_path, new, text):
+    for number, sql in enumerate((COPIES, new)):
+        (tmp_path / f"{number}.up.sql").write_text(sql)
+    assert invoke(tmp_path, "--replicas 1 --live none").stdout.splitlines()[-1].startswith(f"PASSED: {text}")
+
+
+@pytest.mark.parametrize(
     ("old", "between", "new"),
     [
         ("/{shard}/events", "", "/{shard}/events"),
         ("/{database}/{table}", "", "/default/events"),
         ("/shops", "", "/{table}"),
+        ("/{table}_v1/{shard}", "", "/events_v1/{shard}"),
+        ("/t/{database}.{table}", "", "/t/default.events"),
+        ("/t/shops_v1/{shard}", "", "/t/{table}_v1/{shard}/"),
         ("/{table}", "RENAME TABLE events TO other ON CLUSTER main", "/events"),
     ],
 )
@@ -170,6 +192,26 @@ def test_a_new_table_cannot_take_the_path_of_another(migrate, old, between, new)
     )
     result = migrate("--runner atlas", table.format("events", old) + between, table.format("shops", new))
     assert "REPLICA_ALREADY_EXISTS" in failures(result)[0]["cause"]["explanation"]
+
+
+MODIFY = "ALTER TABLE mv MODIFY QUERY SELECT id, {} FROM events"
+UNFILLED = ("wrong rows", "unfilled-column")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ("amount", MODIFY.format("amount AS amnt"), UNFILLED),
+        ("amount", MODIFY.format("amount, amount / 10 AS fee"), UNFILLED),
+        ("amount", ADD + MODIFY.format("amount, note"), UNFILLED),
+        ("amount", f"ALTER TABLE copies ADD COLUMN fee UInt64; {MODIFY.format('amount, 1 AS fee')}", PASSED),
+        ("amount", MODIFY.format("id * 2 AS twice, twice + 1 AS amount"), PASSED),
+        ("amount, 1 AS stale", MODIFY.format("amount + 1 AS amount, 1 AS stale"), PASSED),
+    ],
+)
+def test_a_changed_view_gives_no_new_column_that_its_target_lacks(migrate, old, new, expected):
+    history = COPIES.replace("amount FROM", f"{old} FROM")
+    assert finding(migrate("--runner atlas --fail-fast", history, new)) == expected
 
 
 def test_a_remedy_names_the_cluster_of_the_history(migrate):

@@ -101,6 +101,24 @@ def test_given_rows_stay_and_the_target_of_a_copy_stays_empty(prepared):
     assert rows_of(prepared(f"{ADD}; {TABLE.format('copies')}", copy, schema=schema)) == {"events": 1}
 
 
+MANY = f"INSERT INTO events VALUES {', '.join(f'({n}, 1)' for n in range(300))}"
+WITH_VIEW = f"{EVENTS}; {TABLE.format('copies')}; {VIEW}"
+
+
+@pytest.mark.parametrize(
+    ("history", "schema", "rows"),
+    [
+        (EVENTS, MANY, {"events": 300}),
+        (f"{EVENTS}; {MANY}", None, {"events": 300}),
+        (ADD, f"{EVENTS}; INSERT INTO events SELECT number, 1 FROM numbers(300)", {"events": 300}),
+        (WITH_VIEW, f"{MANY}; INSERT INTO copies VALUES (7, 7)", {"events": 300, "copies": 301}),
+    ],
+    ids=["schema", "history", "select", "target"],
+)
+def test_all_given_rows_enter_the_runs(prepared, history, schema, rows):
+    assert rows_of(prepared(history, ADD, schema=schema)) == rows
+
+
 def test_the_schema_may_have_rows_for_a_table_of_the_history(prepared):
     assert rows_of(prepared(EVENTS, ADD, schema="INSERT INTO events VALUES (1, 2)")) == {"events": 1}
     with pytest.raises(BadOptions, match=r"schema\.sql:1: .*UNKNOWN_TABLE"):
