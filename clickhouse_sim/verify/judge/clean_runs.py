@@ -58,7 +58,10 @@ def judge_clean(seen: Observation) -> Judgement:
     refused = [each for each in reversed(seen.history.statements) if each.refusal]
     if seen.exit.status and seen.is_migration and refused:
         why = f"Even without a fault, {refused[0].label} fails: {refused[0].summary().error} ({refused[0].error})."
-        remedy = seen.advice or "Correct it. If it needs a table that no earlier file creates, add that to --schema."
+        remedy = (
+            seen.advice
+            or "Correct it. If it needs a table that no earlier file creates, or certain rows, add those to --schema."
+        )
         failure = Cause("program-failed", why, remedy, statement=refused[0].number)
         return Judgement(Verdict.INCONCLUSIVE, failure, gap=failure.kind)
     if seen.exit.status:

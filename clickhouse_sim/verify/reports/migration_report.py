@@ -127,8 +127,9 @@ def _removals(changes: list[TableChange]) -> list[str]:
             shrunk.append(name)
         columns += [f"{name}.{column}" for column in change.dropped_columns]
         if change.unfed_from:
-            unfed.append(name)
-    phrases = {"removes rows of": shrunk, "drops the values of": columns, "stops a view into": unfed}
+            origins = [table.removeprefix("default.") for table in change.unfed_from]
+            unfed.append(f"{name} from {listed(origins)}")
+    phrases = {"removes rows of": shrunk, "drops the values of": columns, "stops feeding": unfed}
     return [f"{phrase} {listed(names)}" for phrase, names in phrases.items() if names]
 
 

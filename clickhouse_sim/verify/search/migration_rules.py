@@ -15,7 +15,7 @@ from clickhouse_sim.verify.history.tables import Definition, Tables
 from clickhouse_sim.verify.judge.judgement import Judgement, inconclusive
 from clickhouse_sim.verify.judge.rules import inserts, targets, view_results
 from clickhouse_sim.verify.judge.rules.changes import lost_columns, table_changes
-from clickhouse_sim.verify.judge.rules.merges import merged_tables
+from clickhouse_sim.verify.judge.rules.merges import merged_groups, merged_tables
 from clickhouse_sim.verify.judge.rules.migration import Migration, definition_of, views_into
 from clickhouse_sim.verify.judge.rules.servers import unequal_servers
 from clickhouse_sim.verify.judge.rules.targets import Rebuilt
@@ -42,7 +42,7 @@ def check_migration(
         return Checked()
     migration = Migration(run, run.history.before, script)
     before, after = migration.before, migration.after
-    merges = dict(merged_tables(migration))
+    merges = dict(merged_groups(migration)) | dict(merged_tables(migration))
     judgements = [*unequal_servers(migration), *merges.values()]
     judgements += [*_unfilled_columns(backend, migration), *_ignored_columns(backend, migration)]
     rebuilt, failed = _rebuild(backend, targets.targets_to_rebuild(migration), after, migration)

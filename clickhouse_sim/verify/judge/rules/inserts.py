@@ -17,6 +17,7 @@ from clickhouse_sim.verify.statements.typical_rows import typical_inserts
 from replica.api.commands import DECLARED_ENGINES
 from replica.api.errors import ClickHouseError, NotImplementedInModel, OnlyDeclared
 from replica.definition.sql_engine.syntax import children
+from replica.protocol.plurals import listed
 
 _FIRST_ROW = 51  # after those that an empty table gets
 # Errors that another row may not get, such as one with a UUID in its String column.
@@ -74,6 +75,13 @@ def _uses(migration: Migration) -> dict[str, set[str]]:
     return uses
 
 
+def _needed_by_views(uses: dict[str, set[str]], migration: Migration) -> dict[str, set[str]]:
+    """Return each view that uses something which is gone, with those names."""
+    gone = migration.changed - migration.after.definitions.keys()
+    needed = {view.name: gone & uses[view.name] for view in views_in(migration.after.definitions)}
+    return {view: names for view, names in needed.items() if names}
+
+
 def trial_inserts(table: str, tables: Tables) -> list[str]:
     """Return INSERT statements with rows that fit the table's columns."""
     return typical_inserts(table, tables.definitions, _FIRST_ROW)
@@ -119,9 +127,9 @@ def refused_insert(table: str, error: ClickHouseError, migration: Migration) -> 
         )
         return Judgement(Verdict.INCONCLUSIVE, Cause("live-rows", why, remedy, statement=number), gap="live-rows")
     why = f"After the migration, an insert into {table} fails: {reason}."
-    needing = [view.name for view in views_in(migration.after.definitions) if gone & uses[view.name]]
-    if needing:
-        remedy = f"Keep {min(gone)}, or first drop the view {needing[0]}, which uses it."
+    if gone and (needed := _needed_by_views(uses, migration)):
+        views, tables = sorted(needed), sorted(set().union(*needed.values()))
+        remedy = f"Keep {listed(tables, len(tables))}, or first drop {listed(views, len(views))}."
     else:
         remedy = (
             "Make the view fit the columns that it reads and writes: change it in the same migration, with "

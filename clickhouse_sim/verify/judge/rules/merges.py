@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.history.statements import Statement
-from clickhouse_sim.verify.history.tables import Contents, Definition
+from clickhouse_sim.verify.history.tables import Contents, Definition, Tables
 from clickhouse_sim.verify.judge.judgement import Judgement
 from clickhouse_sim.verify.judge.rules.migration import (
     Migration,
@@ -16,6 +16,7 @@ from clickhouse_sim.verify.judge.rules.migration import (
     takes_some_rows,
     views_into,
 )
+from clickhouse_sim.verify.judge.rules.view_results import dimensions_outside_key
 from clickhouse_sim.verify.report import Cause
 from replica.protocol.plurals import listed
 
@@ -60,6 +61,35 @@ def merged_tables(migration: Migration) -> Iterator[tuple[str, Judgement]]:
                 f"Rows of {name} that differ only in {columns} will merge. Whether it has such rows was not checked."
             )
             yield name, Judgement(Verdict.INCONCLUSIVE, Cause(_KIND, why, remedy, statement=number), gap=_KIND)
+
+
+def merged_groups(migration: Migration) -> Iterator[tuple[str, Judgement]]:
+    """Yield a gap for each rollup that has got a dimension which its key lacks.
+
+    That is right only if the key determines it, as an id does a name. No row can show this.
+    """
+    for name in sorted(migration.after.contents.keys() - migration.run.stated.tables):
+        added = _outside_key(name, migration.after) - _outside_key(name, migration.before)
+        if not added:
+            continue
+        columns = listed(sorted(added), len(added))
+        why = f"Rows of {name} that differ only in {columns} will merge, because its ORDER BY lacks that."
+        if name in migration.before.definitions:
+            remedy = f"Append {columns} to its key, with MODIFY ORDER BY in the ALTER that has the ADD COLUMN."
+        else:
+            remedy = f"Add {columns} to the ORDER BY of {name}."
+        remedy += " If one key never has two values, select it with any(), and do not group by it."
+        blamed = migration.last_change([name, *(view.name for view in views_into(name, migration.after))])
+        cause = Cause(_KIND, why, remedy, statement=blamed.number if blamed else 0)
+        yield name, Judgement(Verdict.INCONCLUSIVE, cause, gap=_KIND)
+
+
+def _outside_key(table: str, tables: Tables) -> set[str]:
+    contents, target = tables.contents.get(table), definition_of(table, tables)
+    if not (contents and contents.roles.sums and target):
+        return set()
+    views = views_into(table, tables)
+    return {name for view in views for name in dimensions_outside_key(view, target, contents.roles)}
 
 
 def _mode(table: Definition) -> str:

@@ -126,6 +126,26 @@ def arbitrary_columns(target: Definition, views: Sequence[Definition], roles: Ro
     return names.difference(roles.key)
 
 
+def dimensions_outside_key(view: Definition, target: Definition, roles: Roles) -> set[str]:
+    """Return the columns that distinguish the view's rows, but that a merge of its target adds up or picks one of.
+
+    Not among them are a constant, a function of the key, and a value that the view itself picks, as with `any`.
+    """
+    types = {column["name"]: column["data_type"]["name"] for column in _declared(target)}
+    names = set()
+    for query in children(parse(view.sql)["select"], "list_of_selects"):
+        grouped = {name_parts(each)[-1] for each in children(query, "group_by") if each["type"] == "Identifier"}
+        for expression in children(query, "select"):
+            inputs = _columns_in(expression)
+            name = expression.get("alias") or (min(inputs) if expression["type"] == "Identifier" else "")
+            if name not in types or name in roles.key or inputs <= set(roles.key):
+                continue
+            is_combined = name in roles.totals or types[name].endswith("AggregateFunction")
+            if name in grouped or not (is_combined or _depends_on_order(expression)):
+                names.add(name)
+    return names
+
+
 def _depends_on_order(expression: Node) -> bool:
     return any(node["type"] == "Function" and _BY_ORDER.match(node["name"]) for node in walk(expression))
 

@@ -150,6 +150,13 @@ def test_a_row_can_still_be_inserted(migrate, case):
     assert causes(migrate(schema, migration)) == expected
 
 
+def test_the_remedy_names_every_view_whose_target_is_dropped(migrate):
+    schema = WITH_VIEW + TAGS + view("SELECT id FROM events", "tags", "tags_mv")
+    report = migrate(schema, "DROP TABLE totals; DROP TABLE tags", "--replicas 1")
+    [remedy] = {run["cause"]["remedy"] for run in report["runs"] if run["cause"]}
+    assert "first drop default.mv and default.tags_mv." in remedy
+
+
 # --- targets ---
 
 OLD = WITH_VIEW.replace("events", "old_events").replace("totals", "old_totals").replace(" mv", " old_mv")
@@ -312,6 +319,28 @@ MERGES = {
 def test_distinct_rows_do_not_merge(migrate, case):
     schema, migration, expected = MERGES[case]
     assert causes(migrate(schema, migration, "--replicas 1")) == expected
+
+
+ADD_TAG = "ALTER TABLE totals ADD COLUMN tag String"
+BY_TAG = SUMS.replace("day", "day, tag")
+MODIFY = ";ALTER TABLE mv MODIFY QUERY "
+WITH_TAG = TOTALS.replace("day Date", "day Date, tag String")
+DIMENSIONS = {
+    "grouped": (WITH_VIEW, ADD_TAG + MODIFY + BY_TAG, 2),
+    "added up": (WITH_VIEW, "ALTER TABLE totals ADD COLUMN id UInt64" + MODIFY + SUMS.replace("day", "day, id"), 2),
+    "without GROUP BY": (WITH_VIEW, f"{ADD_TAG}{MODIFY} SELECT day, tag, amount, fee FROM events", 2),
+    "new rollup": (EVENTS, WITH_TAG + view(BY_TAG.replace("BY day, tag", "BY ALL")), 2),
+    "in the key": (WITH_VIEW, f"{ADD_TAG}, MODIFY ORDER BY (day, tag){MODIFY}{BY_TAG}", 0),
+    "picked": (WITH_VIEW, ADD_TAG + MODIFY + SUMS.replace(" FROM", ", any(tag) AS tag FROM"), 0),
+    "of the key": (WITH_VIEW, ADD_TAG + MODIFY + BY_TAG.replace("tag", "toString(day) AS tag", 1), 0),
+    "as before": (TABLE + WITH_TAG + view(BY_TAG) + FILL, f"{MODIFY}{BY_TAG} HAVING amount > 0", 0),
+}
+
+
+@pytest.mark.parametrize("case", DIMENSIONS)
+def test_a_new_dimension_of_a_rollup_is_in_its_key(migrate, case):
+    schema, migration, blamed = DIMENSIONS[case]
+    assert causes(migrate(schema, migration, "--replicas 1")) == ([(3, "merged-rows", blamed)] if blamed else RIGHT)
 
 
 # --- the report, and other ways to run a migration ---

@@ -160,7 +160,7 @@ def test_the_report_shows_a_dropped_view_and_a_new_name(migrate, tmp_path, new, 
     [
         ("ALTER TABLE events DELETE WHERE 1", "the migration itself removes rows of events. No other row is lost"),
         ("TRUNCATE TABLE copies", "the migration itself removes rows of copies. No other"),
-        ("DROP VIEW mv; DROP TABLE events", "the migration itself removes rows of events; stops a view into copies."),
+        ("DROP VIEW mv; DROP TABLE events", "the migration itself removes rows of events; stops feeding copies "),
         (
             "ALTER TABLE mv MODIFY QUERY SELECT id FROM events; ALTER TABLE copies DROP COLUMN amount",
             "the migration itself drops the values of copies.amount.",
