@@ -295,6 +295,7 @@ def all_migrations():
 
 
 @pytest.mark.exhaustive
+@pytest.mark.timeout(1800)  # the full plan of a backfill takes minutes, and three run at a time
 @pytest.mark.parametrize("options", list(all_migrations()))
 def test_the_small_plan_gives_the_verdict_of_the_full_one(options):
     small, full = (testing.verify(**options, fail_fast=True, exhaustive=is_full) for is_full in (False, True))
