@@ -207,9 +207,12 @@ TARGETS = {
     ),
     "column that the old target lacked": (
         WITH_VIEW,
-        f"DROP VIEW mv; {TOTALS.replace('totals', 'wider').replace('fee UInt64', 'fee UInt64, n UInt64')}"
-        f"{view(SUMS.replace(' FROM', ', count() AS n FROM'), 'wider')}"
-        "INSERT INTO wider (day, amount, fee) SELECT day, sum(amount), sum(fee) FROM totals GROUP BY day",
+        table("years", "(year UInt16, amount UInt64, n UInt64)", "ReplicatedSummingMergeTree", "year")
+        + backfilled(
+            "SELECT toYear(day) AS year, sum(amount) AS amount, count() AS n FROM events GROUP BY year",
+            "(year, amount) SELECT toYear(day), amount FROM totals",
+            "years",
+        ).replace(" mv ", " years_mv "),
         RIGHT,
     ),
     "one of two new columns updated": (
