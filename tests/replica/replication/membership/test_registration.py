@@ -237,7 +237,7 @@ async def test_missing_znodes_of_later_releases_are_made_and_present_ones_left(s
 # --- names ---------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("path", ["", "a", "/", "/a/", "/a//b", "/a/../b", "/a/.", "/a\x00", "/a/{nobody}/b"])
+@pytest.mark.parametrize("path", ["", "a", "/", "/a//", "/a//b", "/a/../b", "/a/.", "/a\x00", "/a/{nobody}/b"])
 def test_a_path_that_cannot_be_a_tables_is_refused(path: str) -> None:
     with pytest.raises(ClickHouseError):
         replica_znodes(definition(zookeeper_path=path), {"shard": "01", "replica": "r1"})
